@@ -1,11 +1,12 @@
 #!/usr/bin/env bash
 # Builds, installs and lints the packages in clients/. It works on copies, so it leaves nothing in the checkout.
 #
-#   hack/clients.sh build FOLDER                 builds all packages into FOLDER
-#   hack/clients.sh install LANGUAGE [VERSION]   installs one package beside the programs of tests/clients, and prints their folder.
-#                                                With a version, both are those of that release
-#   hack/clients.sh recipe NAME                  builds examples/NAME as its page says, or tests/clients/jest, and prints the folder
-#   hack/clients.sh lint                         lints the packages, and the other Python and JavaScript files
+#   hack/clients.sh build FOLDER                  builds all packages into FOLDER
+#   hack/clients.sh install LANGUAGE [previous]   installs one package beside the programs of tests/clients, and prints their folder.
+#                                                 With `previous`, both are those of the previous release
+#   hack/clients.sh recipe NAME [previous]        builds examples/NAME as its page says, or tests/clients/jest, and prints the folder.
+#                                                 With `previous`, the example is that of the previous release, but the package is today's
+#   hack/clients.sh lint                          lints the packages, and the other Python and JavaScript files
 #
 # Installations are kept in ${LEASEWARDEN_CACHE:-~/.cache/leasewarden}, and are used again until a source changes.
 set -euo pipefail
@@ -30,21 +31,27 @@ need() { # tool of hack/tools.sh, its programs...
     PATH=${file%/*}:$PATH
 }
 
-# The files of a release, or nothing for those of the checkout.
+# The files of the previous release, or nothing for those of the checkout.
 release=
+case ${3:-} in
+    '') ;;
+    previous) release=$(hack/released.sh source) ;;
+    *) echo "clients: the last argument must be \`previous\`, but is $3" >&2 && exit 2 ;;
+esac
 
-copy() { # language
-    if [ -n "$release" ]; then
-        cp -R "$release/clients/$1" "$work"
+copy() { # folder of the repository, new folder, files of the release if it comes from there
+    if [ -n "${3:-}" ]; then
+        cp -R "$3/$1" "$2"
     else
-        sources "clients/$1" | tar -c -T - | tar -x -C "$work" --strip-components=1
+        mkdir "$2"
+        (cd "$1" && sources . | tar -c -T -) | tar -x -C "$2"
     fi
 }
 
 maven() { mvn --quiet --batch-mode --file "$work/java/pom.xml" "$@"; }
 
 build() { # language, folder, further arguments for Maven...
-    copy "$1"
+    copy "clients/$1" "$work/$1" "$release"
     case $1 in
         python)
             cp LICENSE "$work/python"
@@ -73,8 +80,7 @@ install() { # language, folder
         python) python3 -m pip install --quiet --no-index --target . ./*.whl ;;
         node) npm install --offline --prefix . ./*.tgz ;;
         java)
-            # Version 0.1.1 has no such file.
-            ! compgen -G 'leasewarden-*-sources.jar' >/dev/null || mv leasewarden-*-sources.jar sources.jar
+            mv leasewarden-*-sources.jar sources.jar
             mv leasewarden-*.jar leasewarden.jar
             javac=(javac --release 17 -Xlint:all -Werror -encoding UTF-8)
             "${javac[@]}" -cp leasewarden.jar -d client Client.java
@@ -86,8 +92,7 @@ install() { # language, folder
 }
 
 recipe() { # source, language, folder
-    mkdir "$3"
-    (cd "$1" && sources . | tar -c -T -) | tar -x -C "$3"
+    copy "$1" "$3" "$release"
     cd "$3"
     case $2 in
         python)
@@ -106,6 +111,10 @@ recipe() { # source, language, folder
             [ ! -f tsconfig.json ] || node_modules/.bin/tsc
             ;;
         java)
+            # A user upgrades by changing this version. Otherwise, Maven would look for the previous client.
+            local version
+            version=$(sed -n '/<artifactId>leasewarden</{n;p}' "$work/java/pom.xml")
+            [ -z "$release" ] || sed -i "/<artifactId>leasewarden</{n;s,.*,$version,}" pom.xml
             # One build with the client, so that today's sources do not get into the local repository of Maven.
             echo "<project><modelVersion>4.0.0</modelVersion><groupId>all</groupId><artifactId>all</artifactId><version>1</version>
                 <packaging>pom</packaging><modules><module>java</module><module>new</module></modules></project>" >"$work/pom.xml"
@@ -151,7 +160,7 @@ lint() {
 
     need node node npm
     cached node-linters "$(cat clients/node/package-lock.json)" install_node_linters
-    copy node
+    copy clients/node "$work/node"
     # Inside the package, programs find it by its name.
     sources '*.mjs' '*.cjs' ':!clients' | tar -c -T - | tar -x -C "$work/node"
     ln -s "$folder/node_modules" "$work/node"
@@ -177,10 +186,7 @@ case ${1:-} in
     install)
         names=$(sources "clients/${2:?python, node, java or bash}" tests/clients/programs hack/clients.sh)
         inputs=$names$(git hash-object --stdin-paths <<<"$names")
-        if [ -n "${3:-}" ]; then
-            release=$(hack/released.sh source "$3")
-            inputs=$release$(git hash-object hack/clients.sh)
-        fi
+        [ -z "$release" ] || inputs=$release$(git hash-object hack/clients.sh)
         cached "$2" "$inputs" install "$2"
         echo "$folder"
         ;;
@@ -194,9 +200,9 @@ case ${1:-} in
             *) echo "clients: the recipes are fastapi, django, express, spring and jest" >&2 && exit 2 ;;
         esac
         [ "$language" != node ] || need node node npm
-        [ "$language" != java ] || { need mvn mvn javac && copy java; }
+        [ "$language" != java ] || { need mvn mvn javac && copy clients/java "$work/java"; }
         package=$(hack/clients.sh install "$language")
-        cached "$2" "$package$(sources "$source" | git hash-object --stdin-paths)" recipe "$source" "$language"
+        cached "$2" "$package${release:-$(sources "$source" | git hash-object --stdin-paths)}" recipe "$source" "$language"
         echo "$folder"
         ;;
     lint) lint ;;

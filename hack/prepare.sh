@@ -44,18 +44,20 @@ case ${1:-} in
         need python python-with-pymongo
         for language in python node java; do
             hack/clients.sh install "$language"
-            for version in $(hack/released.sh versions); do
-                # The clients of the first release are files to copy.
-                [ "$version" = 0.1.0 ] || hack/clients.sh install "$language" "$version"
-            done
+            hack/clients.sh install "$language" previous
         done
         ;;
     recipes)
-        for recipe in fastapi express spring jest; do
+        for recipe in fastapi express spring; do
             hack/clients.sh recipe "$recipe"
+            hack/clients.sh recipe "$recipe" previous
         done
+        hack/clients.sh recipe jest
         ;;
-    django) hack/clients.sh recipe django ;;
+    django)
+        hack/clients.sh recipe django
+        hack/clients.sh recipe django previous
+        ;;
     interop)
         runtime mvn javac
         need python python-with-pymongo

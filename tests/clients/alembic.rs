@@ -1,8 +1,8 @@
-//! The code of `docs/migrations.md`, with ten replicas, Alembic and PostgreSQL.
+//! The code of `docs/migrations.md`, with several replicas, Alembic and PostgreSQL.
 
 use std::{fs, process::Command, time::Duration};
 
-use leasewarden_harness::{Postgres, Process, Store, command, eventually_within, output};
+use leasewarden_harness::{Postgres, Process, Release, Store, command, eventually_within, output};
 
 use crate::{client::installed, guides::program};
 
@@ -26,7 +26,7 @@ def upgrade():
     op.execute('ALTER TABLE orders ADD total integer')
 ";
 
-async fn ten_replicas_migrate_once(store: &Store, replica: &mut Command, waiting: &str) {
+async fn replicas_migrate_once(count: usize, store: &Store, replica: &mut Command, waiting: &str) {
     let database = Postgres::start();
     let file = |name| store.folder().join(name);
     let alembic =
@@ -44,9 +44,9 @@ async fn ten_replicas_migrate_once(store: &Store, replica: &mut Command, waiting
     .unwrap();
     fs::write(file("schema/versions/orders.py"), REVISION).unwrap();
 
-    let mut replicas = [(); 10].map(|()| Process::start(replica).with_limit(LIMIT));
+    let mut replicas = Vec::from_iter((0..count).map(|_| Process::start(replica).with_limit(LIMIT)));
     let migrates = |replica: &Process| replica.stdout().contains("migrates");
-    eventually_within(LIMIT, "one migrates, and nine wait", async || {
+    eventually_within(LIMIT, "one migrates, and the others wait", async || {
         replicas.iter().any(migrates)
             && replicas
                 .iter()
@@ -72,20 +72,23 @@ async fn ten_replicas_migrate_once(store: &Store, replica: &mut Command, waiting
 #[tokio::test]
 async fn the_init_container_migrates_postgresql_once() {
     let store = Store::kubernetes().await;
-    let manifest = program("migrations.md", "yaml");
+    let manifest = program(None, "migrations.md", "yaml");
     let (_, line) = manifest.split_once("command: [leasewarden, ").unwrap();
     let arguments: Vec<_> = line.split_once(']').unwrap().0.split(", ").collect();
-    ten_replicas_migrate_once(&store, &mut store.command(&arguments), "standing by").await;
+    replicas_migrate_once(10, &store, &mut store.command(&arguments), "standing by").await;
 }
 
-#[tokio::test]
-async fn the_app_migrates_postgresql_once() {
+with_both_manuals!(the_app_migrates_postgresql_once);
+
+async fn the_app_migrates_postgresql_once(release: Option<&Release>) {
     let store = Store::kubernetes().await;
     let server = Process::start(&mut store.command(&["serve", "--listen=127.0.0.1:0", "--log-format=json"]));
     let mut app = command("python-with-alembic");
-    app.args(["-c", &program("migrations.md", "python")])
+    app.args(["-c", &program(release, "migrations.md", "python")])
         .current_dir(store.folder())
         .env("PYTHONPATH", installed("python", None))
         .env("LEASEWARDEN_URL", format!("http://{}", server.address().await));
-    ten_replicas_migrate_once(&store, &mut app, "waiting for the lock 'shop-schema'").await;
+    // One test with many replicas is enough.
+    let count = if release.is_some() { 2 } else { 10 };
+    replicas_migrate_once(count, &store, &mut app, "waiting for the lock 'shop-schema'").await;
 }

@@ -23,6 +23,8 @@ use std::{
 use leasewarden_harness::{Process, Release, command};
 use tempfile::TempDir;
 
+use crate::server::Server;
+
 /// Longer than a test waits. So a lock that becomes free was released, and did not expire.
 pub(crate) const LONG: u64 = 600_000;
 
@@ -35,20 +37,26 @@ pub(crate) const PROGRAMS: [(&str, &str); 5] = [
     ("bash", "client.sh"),
 ];
 
-/// The folder with the installed package and the programs: those of a release, or today's.
+/// A file of the repository: that of the release, or today's.
+pub(crate) fn read(file: &str, release: Option<&Release>) -> String {
+    let source = release.map_or(env!("CARGO_MANIFEST_DIR").into(), Release::source);
+    fs::read_to_string(source.join(file)).expect(file)
+}
+
+/// The folder with the installed package and the programs: those of the release, or today's.
 pub(crate) fn installed(language: &str, release: Option<&Release>) -> PathBuf {
-    let version = release.map(|release| release.version.as_str());
-    folder(["install", language].into_iter().chain(version))
+    folder(["install", language], release)
 }
 
-/// The folder in which a recipe was built, with today's package.
-pub(crate) fn recipe(name: &str) -> PathBuf {
-    folder(["recipe", name])
+/// The folder in which a recipe was built: that of the release, or today's. Both get today's package.
+pub(crate) fn recipe(name: &str, release: Option<&Release>) -> PathBuf {
+    folder(["recipe", name], release)
 }
 
-fn folder<'a>(arguments: impl IntoIterator<Item = &'a str>) -> PathBuf {
+fn folder(arguments: [&str; 2], release: Option<&Release>) -> PathBuf {
     let mut script = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/hack/clients.sh"));
-    let output = script.args(arguments).output().unwrap();
+    script.args(arguments).args(release.map(|_| "previous"));
+    let output = script.output().unwrap();
     assert!(
         output.status.success(),
         "{}",
@@ -73,6 +81,7 @@ pub(crate) struct Client {
     pub(crate) language: &'static str,
     pub(crate) program: &'static str,
     folder: PathBuf,
+    server_release: Option<Release>,
 }
 
 impl Client {
@@ -81,7 +90,18 @@ impl Client {
             language,
             program,
             folder: installed(language, release),
+            server_release: None,
         }
+    }
+
+    pub(crate) fn with_server_of(mut self, release: Release) -> Self {
+        self.server_release = Some(release);
+        self
+    }
+
+    /// A server of the version that this client is tested with.
+    pub(crate) async fn server(&self) -> Server {
+        Server::new().await.of(self.server_release.as_ref())
     }
 
     pub(crate) fn command(&self, url: &str, mode: &str, stream: &str, ttl_ms: u64) -> Command {

@@ -1,5 +1,6 @@
-//! The faults that each client must handle in the same way. The clients of the releases go through those that involve
-//! the real server. `table` has the scenarios with two replicas.
+//! The faults that each client must handle in the same way. `table` has the scenarios with two replicas.
+//!
+//! A few cases, which together use each request, also run with the previous release: its client with today's server, and the reverse.
 
 use std::fs;
 
@@ -11,86 +12,74 @@ use crate::{
     jobs::{
         a_failure_says_how_to_compete_again, a_job_runs_on_one_replica_and_says_so,
         a_limited_wait_ends_but_never_stops_the_work, an_outage_is_never_taken_for_another_leader,
-        the_server_of_an_earlier_release_is_too_old_for_a_job, work_that_returns_at_once_gets_a_warning,
+        work_that_returns_at_once_gets_a_warning,
     },
     mistakes::each_wrong_argument_is_named,
     scripted::Scripted,
     server::Server,
-    work::{
-        a_watchdog_spares_slow_work_and_ends_work_that_hangs,
-        it_works_with_the_server_of_an_earlier_release_but_not_without_its_watchdog,
-        the_end_of_a_released_client_is_no_failure, the_lock_says_how_the_work_has_ended,
-    },
+    work::{a_watchdog_spares_slow_work_and_ends_work_that_hangs, the_lock_says_how_the_work_has_ended},
 };
 
 macro_rules! suite {
     ($module:ident: $language:literal, $program:literal $(, $more:ident)* $(; $jobs:ident)?) => {
         mod $module {
-            suite!(@tests $language, $program,
-                the_lock_outlasts_the_work_when_the_server_or_the_program_stops,
+            fn client() -> crate::client::Client {
+                crate::client::Client::new($language, $program, None)
+            }
+
+            suite!(@shared $($more),* $(; $jobs)?);
+            suite!(@tests
                 a_stolen_lock_is_a_loss,
                 it_asks_again_after_a_move_and_after_each_fault,
                 it_leads_only_for_the_time_that_counts_from_its_request,
                 it_asks_again_if_all_grants_arrive_too_late,
                 a_shutdown_ends_the_wait,
                 failed_work_and_wrong_settings_are_errors,
-                only_the_server_sees_the_bearer_token,
-                the_lock_says_how_the_work_has_ended,
-                a_watchdog_spares_slow_work_and_ends_work_that_hangs,
-                it_works_with_the_server_of_an_earlier_release_but_not_without_its_watchdog
-                $(, $more)*
+                only_the_server_sees_the_bearer_token
             );
-            $(suite!(@$jobs $language, $program);)?
+            $(suite!(@$jobs);)?
 
-            suite!(@released middle_release, [Release::new("0.1.1")], $language, $program,
-                the_end_of_a_released_client_is_no_failure
-                $(, $more)*
-            );
-            suite!(@released earlier_release, Release::since("0.1.2"), $language, $program,
-                the_lock_says_how_the_work_has_ended,
-                a_watchdog_spares_slow_work_and_ends_work_that_hangs
-                $(, $more)*
-            );
+            mod client_of_the_previous_release {
+                fn client() -> crate::client::Client {
+                    crate::client::Client::new($language, $program, Some(&leasewarden_harness::Release::previous()))
+                }
+
+                suite!(@shared $($more),* $(; $jobs)?);
+            }
+
+            mod server_of_the_previous_release {
+                fn client() -> crate::client::Client {
+                    super::client().with_server_of(leasewarden_harness::Release::previous())
+                }
+
+                suite!(@shared $($more),* $(; $jobs)?);
+            }
         }
     };
-    (@released $module:ident, $releases:expr, $language:literal, $program:literal $(, $more:ident)*) => {
-        mod $module {
-            use leasewarden_harness::Release;
-
-            suite!(@with_each $releases, $language, $program,
-                the_lock_outlasts_the_work_when_the_server_or_the_program_stops,
-                a_stolen_lock_is_a_loss,
-                a_crash_of_the_server_is_a_loss,
-                a_shutdown_ends_the_wait,
-                failed_work_and_wrong_settings_are_errors
-                $(, $more)*
-            );
-        }
+    (@shared $($more:ident),*; jobs) => {
+        suite!(@shared $($more,)* a_job_runs_on_one_replica_and_says_so);
     };
-    (@jobs $language:literal, $program:literal) => {
-        suite!(@tests $language, $program,
+    (@shared $($more:ident),*) => {
+        suite!(@tests
+            the_lock_outlasts_the_work_when_the_server_or_the_program_stops,
+            the_lock_says_how_the_work_has_ended,
+            a_watchdog_spares_slow_work_and_ends_work_that_hangs
+            $(, $more)*
+        );
+    };
+    (@jobs) => {
+        suite!(@tests
             a_failure_says_how_to_compete_again,
             work_that_returns_at_once_gets_a_warning,
-            a_job_runs_on_one_replica_and_says_so,
             a_limited_wait_ends_but_never_stops_the_work,
             an_outage_is_never_taken_for_another_leader,
-            the_server_of_an_earlier_release_is_too_old_for_a_job,
             each_wrong_argument_is_named
         );
     };
-    (@tests $language:literal, $program:literal, $($case:ident),*) => {$(
+    (@tests $($case:ident),*) => {$(
         #[tokio::test]
         async fn $case() {
-            crate::conformance::$case(crate::client::Client::new($language, $program, None)).await;
-        }
-    )*};
-    (@with_each $releases:expr, $language:literal, $program:literal, $($case:ident),*) => {$(
-        #[tokio::test]
-        async fn $case() {
-            for release in $releases {
-                println!("with {release:?}");
-                crate::conformance::$case(crate::client::Client::new($language, $program, Some(&release))).await;
-            }
+            crate::conformance::$case(client()).await;
         }
     )*};
 }
@@ -102,7 +91,7 @@ suite!(java: "java", "Client", locks_may_have_any_name; jobs);
 suite!(bash: "bash", "client.sh", locks_may_have_any_name);
 
 async fn the_lock_outlasts_the_work_when_the_server_or_the_program_stops(client: Client) {
-    let server = Server::new().await;
+    let server = client.server().await;
     let mut program = client.start(&server.url, "again");
     // Nobody listens yet, as on a wrong port.
     program.logs(&server.url).await;
@@ -128,23 +117,14 @@ async fn the_lock_outlasts_the_work_when_the_server_or_the_program_stops(client:
 async fn a_stolen_lock_is_a_loss(client: Client) {
     let server = Server::new().await;
     let _sidecar = server.start().await;
-    let mut program = Program::start(&mut client.command(&server.url, "once", "orders", 45_000));
+    // An address needs no scheme, and may end with a slash.
+    let url = format!("{}/", server.address);
+    let mut program = Program::start(&mut client.command(&url, "once", "orders", 45_000));
     program.prints("leads").await;
     let theft = serde_json::json!({"spec": {"holderIdentity": "thief"}});
     server.namespace().patch("orders", theft).await;
     program.prints("lost").await;
     assert!(program.ends().await.success());
-}
-
-/// For today's clients, `table` checks this.
-async fn a_crash_of_the_server_is_a_loss(client: Client) {
-    let server = Server::new().await;
-    let sidecar = server.start().await;
-    // An address needs no scheme, and may end with a slash.
-    let mut program = client.start(&format!("{}/", server.address), "once");
-    program.prints("leads").await;
-    sidecar.signal(Signal::KILL);
-    program.prints("lost").await;
 }
 
 async fn it_asks_again_after_a_move_and_after_each_fault(client: Client) {
@@ -195,7 +175,7 @@ async fn it_leads_only_for_the_time_that_counts_from_its_request(client: Client)
     exchange.stays_open().await;
     exchange.grant("leading", 1, 900).await; // is over when it arrives
     exchange
-        .send(r#"{"event":"leading","sent_ms":0,"token":2,"valid_ms":6"#)
+        .send(r#"{"event":"leading","instance":"a","sent_ms":0,"token":2,"valid_ms":6"#)
         .await;
     exchange.stays_open().await;
     exchange.send("00000}\n").await;
@@ -324,7 +304,7 @@ fn arguments_in_tree(id: &str) -> String {
 }
 
 async fn locks_may_have_any_name(client: Client) {
-    let server = Server::new().await;
+    let server = client.server().await;
     let _sidecar = server.start().await;
     for name in [r#"a/b ü+%41?#[1-2] "c\" & $(d)\n"#, ".."] {
         let mut program = Program::start(&mut client.command(&server.url, "locks", name, LONG));

@@ -1,8 +1,8 @@
 //! What the Python follower needs from the rest of its package. `tests/change_streams` has the cases with MongoDB.
 
-use leasewarden_harness::{Signal, Standstill, eventually, output};
+use leasewarden_harness::{Signal, eventually, output};
 
-use crate::{client::LONG, scripted::Scripted, server::Server, work::script};
+use crate::{server::Server, work::script};
 
 /// Reports as a follower does that is an hour behind and fails on an event, until SIGUSR1 lets it catch up.
 const BEHIND: &str = "
@@ -39,37 +39,6 @@ async fn the_lag_and_a_lasting_problem_of_a_python_leader_reach_its_lock() {
         work["lag_s"].as_u64().is_some_and(|lag| lag < 60) && !status().await.contains("Failing")
     })
     .await;
-}
-
-#[tokio::test]
-async fn a_server_that_refuses_the_lag_still_gets_the_progress() {
-    let server = Scripted::start().await;
-    let standstill = Standstill::watch();
-    let _program = script(&server.url, "python", BEHIND);
-    let mut lead = server.reply(200).await;
-    let line = format!(r#"{{"event":"leading","sent_ms":0,"token":1,"valid_ms":{LONG},"instance":"a"}}"#);
-    lead.send(&(line + "\n")).await;
-    let _begun = server.reply(204).await;
-
-    let mut report = server.reply(400).await;
-    assert!(report.request.contains("lag_ms"), "{}", report.request);
-    // A client that was too slow for the answer asks again.
-    for _ in 0..10 {
-        let problem = r#"{"status":400,"code":"bad-request","detail":"unknown field `lag_ms`"}"#;
-        let _ = report.try_end_with(problem).await;
-        report = server.reply(400).await;
-        if !report.request.contains("lag_ms") {
-            break;
-        }
-        assert!(
-            standstill.excuses("the client sent the refused lag again"),
-            "{}",
-            report.request
-        );
-    }
-    let request = report.request;
-    let is_plain = !request.contains("lag_ms") && !request.contains("problem");
-    assert!(request.contains("age_ms") && is_plain, "{request}");
 }
 
 #[tokio::test]

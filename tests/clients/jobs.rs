@@ -1,6 +1,6 @@
 //! Jobs, limited waits and the end of the work. `conformance.rs` runs these cases in Python, Node.js and Java.
 
-use leasewarden_harness::{Release, eventually, output};
+use leasewarden_harness::{eventually, output};
 
 use crate::{
     client::{Client, LONG, Program},
@@ -54,7 +54,7 @@ pub(crate) async fn work_that_returns_at_once_gets_a_warning(client: Client) {
 }
 
 pub(crate) async fn a_job_runs_on_one_replica_and_says_so(client: Client) {
-    let server = Server::new().await;
+    let server = client.server().await;
     let mut sidecar = server.start().await;
     let mut without_hold = scheduled(&client, &server.url, "0");
     assert_eq!(tick(&mut without_hold, "fail").await, "failed");
@@ -137,13 +137,4 @@ pub(crate) async fn an_outage_is_never_taken_for_another_leader(client: Client) 
     let mut exchange = server.reply(200).await;
     exchange.grant("stopping", 1, LONG).await;
     assert!(job.prints("job").await.starts_with("refused stopping"));
-}
-
-pub(crate) async fn the_server_of_an_earlier_release_is_too_old_for_a_job(client: Client) {
-    for release in Release::without_reports() {
-        let server = Server::new().await;
-        let _sidecar = server.start_released(&release).await;
-        let answer = tick(&mut scheduled(&client, &server.url, "0"), "").await;
-        assert!(answer.contains("too old for a job"), "{release:?}: {answer}");
-    }
 }

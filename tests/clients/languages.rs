@@ -2,32 +2,15 @@
 
 use std::{fs, os::unix::process::ExitStatusExt};
 
-use leasewarden_harness::{Release, Signal, Store, command, eventually, output};
+use leasewarden_harness::{Release, Signal, Store, command, eventually, output, output_within};
 use serde_json::json;
 
 use crate::{
     client::{Client, LONG, Program, installed, java, keeps_finishing, recipe},
-    guides,
+    guides::LIMIT,
     scripted::Scripted,
     server::Server,
 };
-
-#[tokio::test]
-async fn the_python_program_of_the_readme_hands_over_on_ctrl_c_and_sigterm() {
-    let server = Server::on(Store::file());
-    let _sidecar = server.start().await;
-    let mut python = command("python3");
-    python.args(["-u", "-c", &guides::program("../README.md", "python")]);
-    python.env("PYTHONPATH", installed("python", None));
-    python.env("LEASEWARDEN_URL", &server.url);
-
-    let mut first = Program::start(&mut python);
-    first.prints("sent an email").await;
-    let mut second = Program::start(&mut python);
-    assert!(first.ends_after(Signal::INT).await.success());
-    second.prints("sent an email").await;
-    assert!(second.ends_after(Signal::TERM).await.success());
-}
 
 #[tokio::test]
 async fn forked_python_workers_neither_keep_nor_release_the_lock() {
@@ -101,6 +84,66 @@ async fn java_frameworks_get_their_locks_and_shedlock_reports_finished_runs() {
     let server = Server::new().await;
     let _sidecar = server.start().await;
     keeps_the_contract(&server, None).await;
+}
+
+#[tokio::test]
+async fn the_java_adapters_of_the_previous_release_work() {
+    let server = Server::new().await;
+    let _sidecar = server.start().await;
+    keeps_the_contract(&server, Some(&Release::previous())).await;
+}
+
+#[tokio::test]
+async fn the_java_adapters_work_with_the_server_of_the_previous_release() {
+    let server = Server::new().await.of(Some(&Release::previous()));
+    let _sidecar = server.start().await;
+    keeps_the_contract(&server, None).await;
+}
+
+/// The changelog tells its users to take this plain lock, in the rollout that adds their app's name.
+#[tokio::test]
+async fn a_plain_lock_excludes_the_nameless_flamingock_adapter_of_the_previous_release() {
+    const NAMELESS: &str = r#"
+        import dev.leasewarden.*;
+        import io.flamingock.internal.core.external.store.lock.LockKey;
+        import io.flamingock.internal.util.id.RunnerId;
+        class Nameless {
+            public static void main(String[] args) {
+                new FlamingockLocks(new Leasewarden()).upsert(LockKey.fromString("DEFAULT_KEY"), RunnerId.fromString("nameless"), 600_000);
+            }
+        }"#;
+    let server = Server::on(Store::file());
+    let _sidecar = server.start().await;
+    let folder = tempfile::tempdir().unwrap();
+    fs::write(folder.path().join("Nameless.java"), NAMELESS).unwrap();
+    let previous = installed("java", Some(&Release::previous()));
+    let mut nameless = java(
+        &["leasewarden.jar", "adapters"].map(|part| previous.join(part)),
+        "Nameless.java",
+    );
+    output_within(
+        LIMIT,
+        nameless.current_dir(&folder).env("LEASEWARDEN_URL", &server.url),
+    )
+    .await
+    .success();
+
+    let today = installed("java", None);
+    let mut app = java(&[today.join("leasewarden.jar")], "Migration.java");
+    app.args(["plain", "DEFAULT_KEY", &LONG.to_string()])
+        .current_dir(today);
+    app.env("NO_WAIT", "1").env("LEASEWARDEN_URL", &server.url);
+    assert_eq!(output_within(LIMIT, &mut app).await.success(), "app held\n");
+}
+
+async fn keeps_the_contract(server: &Server, release: Option<&Release>) {
+    let folder = installed("java", release);
+    let class_path = ["leasewarden.jar", "libraries/*", "adapters"].map(|part| folder.join(part));
+    let mut program = Program::start(java(&class_path, "Contract").env("LEASEWARDEN_URL", &server.url));
+    for _ in 0..33 {
+        program.prints("kept: ").await;
+    }
+    assert!(program.ends().await.success());
     // Two runs, and one whose `lockAtLeastFor` goes on.
     assert_eq!(
         server.work("s1").await,
@@ -118,34 +161,6 @@ async fn java_frameworks_get_their_locks_and_shedlock_reports_finished_runs() {
     );
     // The other adapters announce nothing.
     assert!(server.work("f1").await.is_null());
-}
-
-#[tokio::test]
-async fn the_java_adapters_of_an_earlier_release_work() {
-    for release in Release::since("0.1.1") {
-        let server = Server::new().await;
-        let _sidecar = server.start().await;
-        keeps_the_contract(&server, Some(&release)).await;
-    }
-}
-
-#[tokio::test]
-async fn the_java_adapters_work_with_the_server_of_an_earlier_release() {
-    for release in Release::without_reports() {
-        let server = Server::new().await;
-        let _sidecar = server.start_released(&release).await;
-        keeps_the_contract(&server, None).await;
-    }
-}
-
-async fn keeps_the_contract(server: &Server, release: Option<&Release>) {
-    let folder = installed("java", release);
-    let class_path = ["leasewarden.jar", "libraries/*", "adapters"].map(|part| folder.join(part));
-    let mut program = Program::start(java(&class_path, "Contract").env("LEASEWARDEN_URL", &server.url));
-    for _ in 0..33 {
-        program.prints("kept: ").await;
-    }
-    assert!(program.ends().await.success());
 }
 
 #[tokio::test]
@@ -216,7 +231,7 @@ mod nightly {
             "--runInBand",
         ]);
         let output = output(
-            jest.current_dir(recipe("jest"))
+            jest.current_dir(recipe("jest", None))
                 .env("LEASEWARDEN_URL", &server.url),
         )
         .await;

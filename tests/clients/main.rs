@@ -3,11 +3,29 @@
 #![cfg(target_os = "linux")]
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::pedantic, missing_docs)]
 
+/// Runs each case with today's guides and examples, and with those of the previous release. Both get today's clients and server.
+macro_rules! with_both_manuals {
+    ($($case:ident),* $(,)?) => {
+        mod today {$(
+            #[tokio::test]
+            async fn $case() {
+                super::$case(None).await;
+            }
+        )*}
+
+        mod previous_release {$(
+            #[tokio::test]
+            async fn $case() {
+                super::$case(Some(&leasewarden_harness::Release::previous())).await;
+            }
+        )*}
+    };
+}
+
 mod alembic;
 mod cancellation;
 mod client;
 mod conformance;
-mod copied;
 mod follower;
 mod guides;
 mod jobs;

@@ -10,7 +10,10 @@ use futures_util::future::join_all;
 use leasewarden_faultproxy::{Fault, Match};
 use leasewarden_harness::{Namespace, Process, Release, Signal, command, output};
 
-use crate::client::{Client, LONG, Program, installed, java};
+use crate::{
+    client::{Client, LONG, Program, installed, java},
+    server,
+};
 
 const WAITING: &str = "waiting for the lock";
 
@@ -40,17 +43,19 @@ impl Event {
 /// Makes the app's command from the server's URL and the TTL.
 type App<'a> = &'a dyn Fn(&str, u64) -> Command;
 
-async fn serve(ns: &Namespace) -> (Process, String) {
-    let server = Process::start(&mut ns.command(&["serve", "--listen=127.0.0.1:0", "--log-format=json"]));
+async fn serve(ns: &Namespace, release: Option<&Release>) -> (Process, String) {
+    let mut serve = command(server::program(release));
+    let server =
+        Process::start(ns.configure(serve.args(["serve", "--listen=127.0.0.1:0", "--log-format=json"])));
     let url = format!("http://{}", server.address().await);
     (server, url)
 }
 
-async fn the_next_replica_migrates(app: App<'_>, event: Event, error: &str) {
+async fn the_next_replica_migrates(app: App<'_>, servers: Option<&Release>, event: Event, error: &str) {
     let mut ns = Namespace::new("migration").await;
-    let (_healthy, healthy_url) = serve(&ns).await;
+    let (_healthy, healthy_url) = serve(&ns, servers).await;
     let proxy = ns.behind_proxy();
-    let (server, url) = serve(&ns).await;
+    let (server, url) = serve(&ns, servers).await;
     let mut first = Program::start(&mut app(&url, event.ttl_ms()));
     first.prints("migrates").await;
     let mut second = Program::start(&mut app(&healthy_url, LONG));
@@ -71,9 +76,9 @@ async fn the_next_replica_migrates(app: App<'_>, event: Event, error: &str) {
     assert_eq!(second.line().await, "app starts", "{event:?}");
 }
 
-async fn the_others_wait_and_say_so_or_never_begin(app: App<'_>) {
+async fn the_others_wait_and_say_so_or_never_begin(app: App<'_>, servers: Option<&Release>) {
     let ns = Namespace::new("migration").await;
-    let (_server, url) = serve(&ns).await;
+    let (_server, url) = serve(&ns, servers).await;
     let start = || Program::start(&mut app(&url, LONG));
     let mut first = start();
     first.prints("migrates").await;
@@ -98,20 +103,20 @@ async fn the_others_wait_and_say_so_or_never_begin(app: App<'_>) {
 }
 
 async fn starts_only_after_a_whole_migration(app: App<'_>) {
-    the_others_wait_and_say_so_or_never_begin(app).await;
+    the_others_wait_and_say_so_or_never_begin(app, None).await;
     for (event, error) in [
         (Event::MigrationEnds, "failed"),
         (Event::Sigterm, "interrupted"),
         (Event::SigtermAndError, "failed"),
         (Event::SigtermToServer, "interrupted"),
     ] {
-        the_next_replica_migrates(app, event, error).await;
+        the_next_replica_migrates(app, None, event, error).await;
     }
     // Each of these waits for an expiry.
     tokio::join!(
-        the_next_replica_migrates(app, Event::Killed, "interrupted"),
-        the_next_replica_migrates(app, Event::KilledAndError, "failed"),
-        the_next_replica_migrates(app, Event::StoreIsSilent, "interrupted"),
+        the_next_replica_migrates(app, None, Event::Killed, "interrupted"),
+        the_next_replica_migrates(app, None, Event::KilledAndError, "failed"),
+        the_next_replica_migrates(app, None, Event::StoreIsSilent, "interrupted"),
     );
 }
 
@@ -155,11 +160,11 @@ async fn asyncio_starts_only_after_a_whole_migration() {
 async fn node_starts_only_after_a_whole_migration() {
     starts_only_after_a_whole_migration(&script("node", "migration.mjs", "plain")).await;
     let aborts = script("node", "migration.mjs", "aborts");
-    the_next_replica_migrates(&aborts, Event::Sigterm, "interrupted").await;
+    the_next_replica_migrates(&aborts, None, Event::Sigterm, "interrupted").await;
     // Only the first replica releases its lock early.
     let mode = Cell::new("releases");
     let releases = |url: &str, ttl_ms| script("node", "migration.mjs", mode.replace("plain"))(url, ttl_ms);
-    the_next_replica_migrates(&releases, Event::MigrationEnds, "interrupted").await;
+    the_next_replica_migrates(&releases, None, Event::MigrationEnds, "interrupted").await;
 }
 
 #[tokio::test]
@@ -168,25 +173,30 @@ async fn java_starts_only_after_a_whole_migration() {
 }
 
 /// Only the cases that depend on what the server says: the client must wait, is refused, or must stop.
+async fn plain_locks_work(clients: Option<&Release>, servers: Option<&Release>) {
+    let script = |language, program, mode| script_of(Client::new(language, program, clients), mode);
+    let apps: [App<'_>; 4] = [
+        &script("python", "migration.py", "plain"),
+        &script("python", "migration.py", "asyncio"),
+        &script("node", "migration.mjs", "plain"),
+        &java_app(clients).await,
+    ];
+    // They mostly wait, and none of their locks can expire meanwhile.
+    join_all(apps.map(async |app| {
+        the_others_wait_and_say_so_or_never_begin(app, servers).await;
+        the_next_replica_migrates(app, servers, Event::SigtermToServer, "interrupted").await;
+    }))
+    .await;
+}
+
 #[tokio::test]
-async fn the_plain_locks_of_an_earlier_release_work() {
-    for release in Release::since("0.1.4") {
-        let script =
-            |language, program, mode| script_of(Client::new(language, program, Some(&release)), mode);
-        let apps: [App<'_>; 4] = [
-            &script("python", "migration.py", "plain"),
-            &script("python", "migration.py", "asyncio"),
-            &script("node", "migration.mjs", "plain"),
-            &java_app(Some(&release)).await,
-        ];
-        println!("with {release:?}");
-        // They mostly wait, and none of their locks can expire meanwhile.
-        join_all(apps.map(async |app| {
-            the_others_wait_and_say_so_or_never_begin(app).await;
-            the_next_replica_migrates(app, Event::SigtermToServer, "interrupted").await;
-        }))
-        .await;
-    }
+async fn the_plain_locks_of_the_previous_release_work() {
+    plain_locks_work(Some(&Release::previous()), None).await;
+}
+
+#[tokio::test]
+async fn plain_locks_work_with_the_server_of_the_previous_release() {
+    plain_locks_work(None, Some(&Release::previous())).await;
 }
 
 #[tokio::test]

@@ -74,20 +74,8 @@ async fn python_node_java_and_bash_say_why_the_server_cannot_compete() {
 }
 
 #[tokio::test]
-async fn python_node_java_and_bash_of_an_earlier_release_say_why_too() {
+async fn python_node_java_and_bash_of_the_previous_release_say_why_too() {
     let server = server_without_a_store();
     let _sidecar = server.start().await;
-    for release in Release::since("0.1.3") {
-        all_clients_name_the_store(&server, Some(&release)).await;
-    }
-}
-
-#[tokio::test]
-async fn bash_of_a_middle_release_keeps_waiting_while_python_node_and_java_say_why() {
-    let server = server_without_a_store();
-    let _sidecar = server.start().await;
-    // It takes a line with a code for the end.
-    let released = Client::new("bash", "client.sh", Some(&Release::new("0.1.2"))).start(&server.url, "once");
-    all_clients_name_the_store(&server, None).await;
-    assert!(!released.stderr().contains("Redis"));
+    all_clients_name_the_store(&server, Some(&Release::previous())).await;
 }

@@ -1,9 +1,9 @@
 //! The real `leasewarden serve`, at an address that outlasts its restarts.
 
-use std::rc::Rc;
+use std::{path::PathBuf, rc::Rc};
 
 use leasewarden_harness::{
-    Namespace, Process, Release, Store, command, eventually, free_port,
+    Namespace, Process, Release, Store, built, command, eventually, free_port,
     http::{self, Request, Streaming},
     within,
 };
@@ -11,10 +11,16 @@ use serde_json::{Value, json};
 
 use crate::client::LONG;
 
+/// The `leasewarden` of the release, or today's.
+pub(crate) fn program(release: Option<&Release>) -> PathBuf {
+    release.map_or_else(|| built("leasewarden"), Release::program)
+}
+
 pub(crate) struct Server {
     pub(crate) address: String,
     pub(crate) url: String,
     store: Rc<Store>,
+    program: PathBuf,
 }
 
 impl Server {
@@ -29,17 +35,21 @@ impl Server {
     pub(crate) fn sharing(store: Rc<Store>) -> Self {
         let address = format!("127.0.0.1:{}", free_port());
         let url = format!("http://{address}");
-        Self { address, url, store }
+        Self {
+            address,
+            url,
+            store,
+            program: program(None),
+        }
+    }
+
+    pub(crate) fn of(mut self, release: Option<&Release>) -> Self {
+        self.program = program(release);
+        self
     }
 
     pub(crate) async fn start(&self) -> Process {
-        let process = Process::start(&mut self.store.command(&["serve", "--listen", &self.address]));
-        process.logs("serving").await;
-        process
-    }
-
-    pub(crate) async fn start_released(&self, release: &Release) -> Process {
-        let mut serve = command(release.program());
+        let mut serve = command(&self.program);
         let process = Process::start(
             self.store
                 .configure(serve.args(["serve", "--listen", &self.address])),

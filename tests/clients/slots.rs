@@ -1,9 +1,9 @@
 //! "At most N at a time" in `docs/locks.md`, with its program.
 
-use leasewarden_harness::{command, eventually};
+use leasewarden_harness::{Release, command, eventually};
 
 use crate::{
-    client::{Program, installed},
+    client::{Program, installed, read},
     server::Server,
 };
 
@@ -72,12 +72,12 @@ async fn two_work_at_a_time_and_a_waiter_gets_whichever_slot_becomes_free() {
     }
 }
 
-#[tokio::test]
-async fn the_guides_program_needs_a_server_and_then_gives_each_caller_a_turn() {
-    let (_comment, code) = include_str!("../../examples/slots.py")
-        .split_once("\n\n")
-        .unwrap();
-    assert!(include_str!("../../docs/locks.md").contains(code));
+with_both_manuals!(the_guides_program_needs_a_server_and_then_gives_each_caller_a_turn);
+
+async fn the_guides_program_needs_a_server_and_then_gives_each_caller_a_turn(release: Option<&Release>) {
+    let example = read("examples/slots.py", release);
+    let (_comment, code) = example.split_once("\n\n").unwrap();
+    assert!(read("docs/locks.md", release).contains(code));
 
     let server = Server::new().await;
     let code = code.replace("wait=0", "wait=0, ttl=3600");

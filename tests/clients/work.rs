@@ -1,6 +1,6 @@
 //! Outcomes and the watchdog. `conformance.rs` runs the cases that take a [`Client`] in each language.
 
-use leasewarden_harness::{Release, Signal, command, output};
+use leasewarden_harness::{Signal, command, output};
 use serde_json::{Value, json};
 
 use crate::{
@@ -26,7 +26,7 @@ async fn after(server: &Server, mut program: Program, code: i32) -> Value {
 }
 
 pub(crate) async fn the_lock_says_how_the_work_has_ended(client: Client) {
-    let server = Server::new().await;
+    let server = client.server().await;
     let _sidecar = server.start().await;
     let failure = match client.language {
         "python" => "KeyError",
@@ -64,7 +64,7 @@ pub(crate) async fn the_lock_says_how_the_work_has_ended(client: Client) {
 }
 
 pub(crate) async fn a_watchdog_spares_slow_work_and_ends_work_that_hangs(client: Client) {
-    let server = Server::new().await;
+    let server = client.server().await;
     watched(&client, &server, "0").fails_with("at least").await;
 
     let _sidecar = server.start().await;
@@ -85,36 +85,6 @@ pub(crate) async fn a_watchdog_spares_slow_work_and_ends_work_that_hangs(client:
     }
     assert_eq!(server.work("slow").await, json!({"watchdog_ms": 8000}));
     tokio::join!(program.ends_after(Signal::TERM), slow.ends_after(Signal::TERM));
-}
-
-pub(crate) async fn it_works_with_the_server_of_an_earlier_release_but_not_without_its_watchdog(
-    client: Client,
-) {
-    for release in Release::without_reports() {
-        let server = Server::new().await;
-        let _sidecar = server.start_released(&release).await;
-        for (mode, code) in [("complains", 0), ("raises", 1)] {
-            assert!(
-                after(&server, client.start(&server.url, mode), code)
-                    .await
-                    .is_null()
-            );
-        }
-        let mut program = watched(&client, &server, "4000");
-        program.fails_with("too old for a watchdog").await;
-        assert!(!program.stdout().contains("leads"));
-    }
-}
-
-pub(crate) async fn the_end_of_a_released_client_is_no_failure(client: Client) {
-    let server = Server::new().await;
-    let _sidecar = server.start().await;
-    let mut program = client.start(&server.url, "again");
-    program.prints("leads").await;
-    program.touch("finish");
-    program.signal(Signal::KILL);
-    server.releases().await;
-    assert!(server.work("orders").await.is_null());
 }
 
 #[tokio::test]
@@ -163,15 +133,15 @@ async fn a_client_that_is_killed_has_failed() {
 #[tokio::test]
 async fn an_outcome_that_gets_no_answer_neither_blocks_nor_hides_the_error() {
     for (language, program) in PROGRAMS {
-        let server = Scripted::start().await;
+        let server = Scripted::with_reports().await;
         let mut program = Client::new(language, program, None).start(&server.url, "raises");
         let mut lead = server.reply(200).await;
         let line =
             format!(r#"{{"event":"leading","sent_ms":0,"token":1,"valid_ms":{LONG},"instance":"a\"b"}}"#);
         lead.send(&(line + "\n")).await;
-        let progress = server.reply(404).await;
+        let progress = server.reply(409).await;
         assert!(progress.request.contains(r#""a\"b""#), "{}", progress.request);
-        let problem = r#"{"status":404,"code":"bad-request","detail":"no such path"}"#;
+        let problem = r#"{"status":409,"code":"not-held","detail":"this instance does not lead"}"#;
         progress.end_with(problem).await;
         // The body of this reply never ends.
         let outcome = server.reply(500).await;

@@ -8,12 +8,15 @@ use std::{
 };
 
 use leasewarden_harness::{
-    Pid, Postgres, Redis, Signal, Store, command, eventually_within, free_port, http, output_within,
+    Pid, Postgres, Redis, Release, Signal, Store, command, eventually_within, free_port, http, output_within,
 };
 use rustix::process::{getpgid, kill_process};
 
 use super::group::{Group, LIMIT};
-use crate::{client::recipe, server::Server};
+use crate::{
+    client::{read, recipe},
+    server::Server,
+};
 
 const GUIDE: &str = include_str!("../../../docs/django.md");
 const MIGRATE: &str = "leasewarden run shop-schema --ttl=60s -- python manage.py migrate";
@@ -42,6 +45,7 @@ task.save()
 ";
 
 struct Shop {
+    guide: String,
     project: PathBuf,
     database: Postgres,
     broker: Redis,
@@ -50,10 +54,11 @@ struct Shop {
 }
 
 impl Shop {
-    async fn new() -> Self {
+    async fn new(release: Option<&Release>) -> Self {
         let store = Rc::new(Store::kubernetes().await);
         Self {
-            project: recipe("django"),
+            guide: read("docs/django.md", release),
+            project: recipe("django", release),
             database: Postgres::start(),
             broker: Redis::start("").await,
             server: Server::sharing(store.clone()),
@@ -62,7 +67,7 @@ impl Shop {
     }
 
     fn command(&self, line: &str) -> Command {
-        assert!(GUIDE.contains(line), "the guide lacks: {line}");
+        assert!(self.guide.contains(line), "the guide lacks: {line}");
         let words = line.split(' ').flat_map(|word| match word {
             "python" => vec!["python3"],
             "celery" | "gunicorn" => vec!["python3", "-m", word],
@@ -100,9 +105,15 @@ impl Shop {
     }
 }
 
+with_both_manuals!(
+    beat_sends_each_run_once_after_transfers_and_a_kill_with_postgresql_and_redis,
+    prefork_workers_run_one_task_at_a_time_with_postgresql_and_redis,
+    gunicorn_hands_over_after_a_kill_a_reload_and_a_stop_with_postgresql_and_redis,
+);
+
 #[tokio::test]
 async fn three_replicas_migrate_once_with_postgresql_and_redis() {
-    let shop = Shop::new().await;
+    let shop = Shop::new(None).await;
     let mut replicas = [(); 3].map(|()| Group::start(&mut shop.command(MIGRATE)));
     for replica in &mut replicas {
         assert!(replica.parent.ends().await.success());
@@ -121,8 +132,13 @@ enum Event {
 }
 
 /// Two replicas lead in turn, from each of these times on. Returns how many of the two hourly tasks each leader has sent.
-async fn sent_by_each_beat(options: &[&str], times: &[&str], events: &[(&str, Event)]) -> Vec<usize> {
-    let shop = Shop::new().await;
+async fn sent_by_each_beat(
+    release: Option<&Release>,
+    options: &[&str],
+    times: &[&str],
+    events: &[(&str, Event)],
+) -> Vec<usize> {
+    let shop = Shop::new(release).await;
     shop.run(MIGRATE).await;
     let file = |name| shop.store.folder().join(name);
     fs::write(file("hourly.py"), HOURLY).unwrap();
@@ -177,16 +193,17 @@ fn pid(text: &str) -> Pid {
 #[tokio::test]
 async fn schedule_files_miss_and_repeat_runs_with_postgresql_and_redis() {
     let files = ["--scheduler=celery.beat:PersistentScheduler"];
-    let sent = sent_by_each_beat(&files, &["10:10", "11:20", "12:30", "12:40"], &[]).await;
+    let sent = sent_by_each_beat(None, &files, &["10:10", "11:20", "12:30", "12:40"], &[]).await;
     // The runs of 11 o'clock are missing, and those of 12 are sent twice.
     assert_eq!(sent, [0, 0, 2, 2]);
 }
 
-#[tokio::test]
-async fn beat_sends_each_run_once_after_transfers_and_a_kill_with_postgresql_and_redis() {
+async fn beat_sends_each_run_once_after_transfers_and_a_kill_with_postgresql_and_redis(
+    release: Option<&Release>,
+) {
     let times = ["10:10", "11:20", "12:30", "12:40", "13:40", "13:45"];
     assert_eq!(
-        sent_by_each_beat(&[], &times, &[("13:45", Event::Kill)]).await,
+        sent_by_each_beat(release, &[], &times, &[("13:45", Event::Kill)]).await,
         [0, 2, 2, 0, 2, 0]
     );
 }
@@ -194,14 +211,13 @@ async fn beat_sends_each_run_once_after_transfers_and_a_kill_with_postgresql_and
 #[tokio::test]
 async fn a_task_that_is_enabled_again_waits_for_its_next_time_with_postgresql_and_redis() {
     let events = [("10:20", Event::DisableCrontab), ("11:20", Event::EnableCrontab)];
-    let sent = sent_by_each_beat(&[], &["10:10", "10:20", "11:20", "12:30"], &events).await;
+    let sent = sent_by_each_beat(None, &[], &["10:10", "10:20", "11:20", "12:30"], &events).await;
     // The crontab task was disabled at 11 o'clock, so only the interval is due at 11:20.
     assert_eq!(sent, [0, 0, 1, 2]);
 }
 
-#[tokio::test]
-async fn prefork_workers_run_one_task_at_a_time_with_postgresql_and_redis() {
-    let shop = Shop::new().await;
+async fn prefork_workers_run_one_task_at_a_time_with_postgresql_and_redis(release: Option<&Release>) {
+    let shop = Shop::new(release).await;
     let _sidecar = shop.server.start().await;
     // The tasks are queued first, so that both processes get one at once.
     for _ in 0..3 {
@@ -237,9 +253,10 @@ async fn next_leader(replicas: &[Group], previous: u64) -> (u64, Pid) {
     .await
 }
 
-#[tokio::test]
-async fn gunicorn_hands_over_after_a_kill_a_reload_and_a_stop_with_postgresql_and_redis() {
-    let shop = Shop::new().await;
+async fn gunicorn_hands_over_after_a_kill_a_reload_and_a_stop_with_postgresql_and_redis(
+    release: Option<&Release>,
+) {
+    let shop = Shop::new(release).await;
     let _sidecar = shop.server.start().await;
     let mut replicas = Vec::new();
     for options in [None, Some("--preload")] {

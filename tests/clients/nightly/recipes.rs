@@ -12,7 +12,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use leasewarden_harness::{Process, Signal, Store, command, eventually_within, free_port, http::Request};
+use leasewarden_harness::{
+    Process, Release, Signal, Store, command, eventually_within, free_port, http::Request,
+};
 use rustix::process::Pid;
 use tempfile::TempDir;
 use tokio::net::unix::pipe;
@@ -182,9 +184,15 @@ impl Shop {
 
 const BOTH: &[&str] = &["orders.log", "reports.log"];
 
-#[tokio::test]
-async fn fastapi_with_two_workers_in_each_replica() {
-    let folder = recipe("fastapi");
+with_both_manuals!(
+    fastapi_with_two_workers_in_each_replica,
+    express_as_commonjs,
+    express_as_typescript,
+    spring_boot_with_shedlock,
+);
+
+async fn fastapi_with_two_workers_in_each_replica(release: Option<&Release>) {
+    let folder = recipe("fastapi", release);
     // `recipe` has run the other steps of the Dockerfile.
     let dockerfile = fs::read_to_string(folder.join("Dockerfile")).unwrap();
     let cmd: Vec<String> = serde_json::from_str(dockerfile.split_once("\nCMD ").unwrap().1).unwrap();
@@ -208,8 +216,8 @@ async fn fastapi_with_two_workers_in_each_replica() {
         .await;
 }
 
-async fn express(program: &str) {
-    let folder = recipe("express");
+async fn express(program: &str, release: Option<&Release>) {
+    let folder = recipe("express", release);
     let app = |port: u16| {
         let mut node = command("node");
         node.arg(folder.join(program)).env("PORT", port.to_string());
@@ -221,14 +229,12 @@ async fn express(program: &str) {
         .await;
 }
 
-#[tokio::test]
-async fn express_as_commonjs() {
-    express("app.cjs").await;
+async fn express_as_commonjs(release: Option<&Release>) {
+    express("app.cjs", release).await;
 }
 
-#[tokio::test]
-async fn express_as_typescript() {
-    express("dist/app.js").await;
+async fn express_as_typescript(release: Option<&Release>) {
+    express("dist/app.js", release).await;
 }
 
 #[tokio::test]
@@ -239,7 +245,7 @@ async fn express_ends_as_the_worker_of_a_cluster() {
         const worker = cluster.fork();
         process.on('SIGTERM', () => worker.process.kill('SIGTERM'));
         worker.on('exit', (code) => process.exit(code ?? 1));";
-    let folder = recipe("express");
+    let folder = recipe("express", None);
     for program in ["app.cjs", "dist/app.js"] {
         let app = |port: u16| {
             let mut node = command("node");
@@ -259,25 +265,23 @@ async fn express_ends_as_the_worker_of_a_cluster() {
     }
 }
 
-fn spring(port: u16) -> Command {
+fn spring(folder: &Path, port: u16) -> Command {
     let mut java = command("java");
     java.args(["-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-jar"])
-        .arg(recipe("spring").join("target/shop.jar"));
+        .arg(folder.join("target/shop.jar"));
     java.args(["--server.address=127.0.0.1", &format!("--server.port={port}")]);
     java
 }
 
-#[tokio::test]
-async fn spring_boot_with_shedlock() {
-    // The build must not count as time in which jobs could run.
-    recipe("spring");
-    let shop = Shop::start(BOTH, spring).await;
+async fn spring_boot_with_shedlock(release: Option<&Release>) {
+    let folder = recipe("spring", release);
+    let shop = Shop::start(BOTH, |port| spring(&folder, port)).await;
     shop.survives_each_fault("Is a directory", 3).await;
 }
 
 #[tokio::test]
 async fn spring_boot_gets_ready_and_stops_its_beans_only_after_the_work() {
-    let (mut java, folder) = (spring(0), tempfile::tempdir().unwrap());
+    let (mut java, folder) = (spring(&recipe("spring", None), 0), tempfile::tempdir().unwrap());
     let server = Server::on(Store::file());
     let _sidecar = server.start().await;
 

@@ -1,8 +1,8 @@
 //! The programs and the hook of `docs/change-streams-python.md`, put together as the guide says.
 
-use std::{fs, process::Command};
+use std::{fs, path::PathBuf, process::Command};
 
-use leasewarden_harness::{Mongo, Process, Signal, Store, eventually, output};
+use leasewarden_harness::{Mongo, Process, Release, Signal, Store, eventually, output};
 use mongodb::bson::{DateTime, doc};
 use tempfile::TempDir;
 
@@ -12,22 +12,38 @@ use super::{
     shop::{STREAM, Shop, replica_set},
 };
 
-/// The guide's code that has this text.
-fn printed(text: &str) -> &'static str {
-    let blocks = include_str!("../../../docs/change-streams-python.md").split("```python\n");
-    let mut blocks = blocks.skip(1).map(|rest| rest.split_once("```").unwrap().0);
-    blocks.find(|block| block.contains(text)).expect(text)
-}
+/// The folder with the docs and the examples: today's, or those of the previous release.
+#[derive(Clone)]
+struct Manual(PathBuf);
 
-/// `follow.py`, with the guide's other way to create the follower that has this text.
-fn follow_with(text: &str) -> String {
-    let (program, line) = (printed("def handle"), "follower = Follower(shop, inserts)\n");
-    assert!(program.contains(line));
-    program.replace(line, printed(text))
+impl Manual {
+    fn today() -> Self {
+        Self(env!("CARGO_MANIFEST_DIR").into())
+    }
+
+    fn read(&self, file: &str) -> String {
+        fs::read_to_string(self.0.join(file)).unwrap()
+    }
+
+    /// The guide's code that has this text.
+    fn printed(&self, text: &str) -> String {
+        let guide = self.read("docs/change-streams-python.md");
+        let blocks = guide.split("```python\n").skip(1);
+        let mut blocks = blocks.map(|rest| rest.split_once("```").unwrap().0);
+        blocks.find(|block| block.contains(text)).expect(text).to_owned()
+    }
+
+    /// `follow.py`, with the guide's other way to create the follower that has this text.
+    fn follow_with(&self, text: &str) -> String {
+        let (program, line) = (self.printed("def handle"), "follower = Follower(shop, inserts)\n");
+        assert!(program.contains(line));
+        program.replace(line, &self.printed(text))
+    }
 }
 
 /// A reader's folder, with a database and a `serve` of its own.
 struct Desk {
+    manual: Manual,
     shop: Shop,
     folder: TempDir,
     store: Store,
@@ -35,9 +51,10 @@ struct Desk {
 }
 
 impl Desk {
-    async fn new(mongo: &Mongo, name: &str) -> Self {
+    async fn new(manual: &Manual, mongo: &Mongo, name: &str) -> Self {
         let store = Store::file();
         Self {
+            manual: manual.clone(),
             shop: Shop::new(mongo, name).await,
             folder: TempDir::new().unwrap(),
             serve: Process::start(&mut store.command(&[
@@ -67,8 +84,49 @@ impl Desk {
 #[tokio::test]
 async fn the_first_python_program_resumes_after_a_handover_in_mongodb() {
     let mongo = replica_set(&[]).await;
-    let desk = Desk::new(&mongo, "shop").await;
-    let code = printed("def show").replace("restart=True", "ttl=3600, restart=True");
+    the_first_program_resumes(Desk::new(&Manual::today(), &mongo, "shop").await).await;
+}
+
+#[tokio::test]
+async fn the_python_programs_of_the_previous_release_work_on_mongodb() {
+    let (mongo, manual) = (replica_set(&[]).await, Manual(Release::previous().source()));
+    let desk = async |name| Desk::new(&manual, &mongo, name).await;
+    tokio::join!(
+        async {
+            the_first_program_resumes(desk("shop").await).await;
+            a_rebuild_backs_off_and_gets_past_bad_orders(desk("mirror").await).await;
+        },
+        async {
+            dead_letters_are_replayed(desk("letters").await).await;
+            the_hook_outwaits_each_timeout_and_retries_other_errors(desk("hook").await).await;
+            the_parts_share_the_events(desk("parts").await).await;
+        },
+    );
+}
+
+/// `parts.rs` has the cases for today's program.
+async fn the_parts_share_the_events(desk: Desk) {
+    let mut program = desk
+        .save("parts.py", &desk.manual.read("examples/parts.py"))
+        .await;
+    let mut replica = Process::start(program.env("PARTS", "2"));
+    for part in 0..2 {
+        replica
+            .logs(&format!("orders-{part}-of-2 had no checkpoint"))
+            .await;
+    }
+    desk.shop.insert(0..10).await;
+    for order in 0..10 {
+        replica.logs(&format!("insert {{'_id': {order}}}")).await;
+    }
+    assert!(replica.ends_after(Signal::TERM).await.success());
+}
+
+async fn the_first_program_resumes(desk: Desk) {
+    let code = desk
+        .manual
+        .printed("def show")
+        .replace("restart=True", "ttl=3600, restart=True");
     let mut program = desk.save("changes.py", &code).await;
     let mut first = Process::start(&mut program);
     first.logs("changes had no checkpoint").await;
@@ -88,14 +146,15 @@ async fn the_first_python_program_resumes_after_a_handover_in_mongodb() {
 }
 
 pub(super) async fn its_programs_work_as_printed(mongo: &Mongo) {
+    let desk = async |name| Desk::new(&Manual::today(), mongo, name).await;
     tokio::join!(
         async {
-            the_hook_outwaits_each_timeout_and_retries_other_errors(Desk::new(mongo, "hook").await).await;
-            a_rebuild_backs_off_and_gets_past_bad_orders(Desk::new(mongo, "mirror").await).await;
+            the_hook_outwaits_each_timeout_and_retries_other_errors(desk("hook").await).await;
+            a_rebuild_backs_off_and_gets_past_bad_orders(desk("mirror").await).await;
         },
         async {
-            dead_letters_are_replayed(Desk::new(mongo, "letters").await).await;
-            an_exit_is_no_failure_of_the_event(Desk::new(mongo, "exit").await).await;
+            dead_letters_are_replayed(desk("letters").await).await;
+            an_exit_is_no_failure_of_the_event(desk("exit").await).await;
         },
     );
 }
@@ -112,7 +171,10 @@ for kind in "NetworkTimeout", "ServerSelectionTimeoutError", "ExecutionTimeout",
     assert on_failure(replace(first, error=getattr(errors, kind)("no"), attempt=99)) == Retry(30), kind
 "#;
     let line = "follower = Follower(shop, inserts, dead_letters=letters)\n";
-    let code = follow_with(line).replace(line, printed("def on_failure"));
+    let code = desk
+        .manual
+        .follow_with(line)
+        .replace(line, &desk.manual.printed("def on_failure"));
     let strict = doc! { "create": "audit", "validator": { "inserted._id": { "$gte": 0 } } };
     desk.shop.database.run_command(strict).await.unwrap();
     let _follower = desk.follow(&code).await;
@@ -137,12 +199,19 @@ async fn dead_letters_are_replayed(desk: Desk) {
     };
     desk.shop.database.create_collection("audit").await.unwrap();
     refuse_below(2).await;
-    let _follower = desk.follow(&follow_with("dead_letters=letters")).await;
+    let _follower = desk
+        .follow(&desk.manual.follow_with("dead_letters=letters"))
+        .await;
     desk.shop.insert(0..3).await;
     eventually("it goes on", async || desk.shop.audited().await == [2]).await;
 
     refuse_below(1).await;
-    let replay = output(&mut desk.save("replay.py", printed("from follow import")).await).await;
+    let replay = output(
+        &mut desk
+            .save("replay.py", &desk.manual.printed("from follow import"))
+            .await,
+    )
+    .await;
     replay.assert(0, "dead letters left: 1");
 
     refuse_below(0).await;
@@ -155,8 +224,10 @@ async fn dead_letters_are_replayed(desk: Desk) {
 }
 
 async fn an_exit_is_no_failure_of_the_event(desk: Desk) {
-    let code =
-        follow_with("dead_letters=letters").replace("with timeout(30):", "if __import__('sys').exit(3):");
+    let code = desk
+        .manual
+        .follow_with("dead_letters=letters")
+        .replace("with timeout(30):", "if __import__('sys').exit(3):");
     let mut follower = desk.follow(&code).await;
     desk.shop.insert([0]).await;
     assert_eq!(follower.code().await, Some(3));
@@ -164,7 +235,7 @@ async fn an_exit_is_no_failure_of_the_event(desk: Desk) {
 }
 
 async fn a_rebuild_backs_off_and_gets_past_bad_orders(desk: Desk) {
-    let code = include_str!("../../../examples/mirror.py");
+    let code = &desk.manual.read("examples/mirror.py");
     let (shop, far) = (&desk.shop, DateTime::from_millis(253_402_300_800_000));
     let orders = [doc! { "_id": 0 }, doc! { "_id": 1, "due": far }];
     shop.collection("orders").insert_many(orders).await.unwrap();
