@@ -76,7 +76,10 @@ fn every_value_may_be_empty() {
             let objects = render(&[&leaves, &features]);
             assert_eq!(container(&objects)["image"], container(&defaults)["image"]);
             assert_eq!(container(&objects)["resources"], json!({}));
-            assert!(args(&defaults).iter().all(|arg| args(&objects).contains(arg)));
+            let mut expected = args(&defaults);
+            // Only an operator for the whole cluster offers the opt-in.
+            expected.retain(|arg| features["scope"].is_null() || !arg.starts_with("--opt-in-"));
+            assert!(expected.iter().all(|arg| args(&objects).contains(arg)));
             for object in objects {
                 let text = object.to_string();
                 assert!(
