@@ -50,13 +50,13 @@ enter(aio.lead_in_background("a", coroutine, "15s"))                 => throws: 
 enter(aio.lead_in_background("a", coroutine, url="tcp://x"))         => throws: the server's address
 enter(aio.lead_in_background("a", coroutine, watchdog_ms=60000))     => 'watchdog_ms'
 enter(aio.lead_in_background("a", plain))                            => throws: work (plain) is not an async function
-stop.set() or aio.lead_until_shutdown("a", plain, shutdown=stop)     => warning: work (plain) is not an async function
+stop.set() or aio.lead_until_shutdown("a", plain, shutdown=stop)     => throws: work (plain) is not an async function
 bool(aio.lead_in_background("a", coroutine))                         => the call needs `async with`
 aio.run_job("b", lambda l: plain(l), ttl=600, min_hold=0)            => throws: work is not an async function
 aio.run_job("d", lambda l: returns(Future()), ttl=600, min_hold=0)   => warning: the lock 'd' does not cover the future
 aio.lead("e", 600)(coroutine)(None)                                  =>
 aio.lead("g", 600)(returns)(generator(None))                         => warning: the lock 'g' does not cover the generator
-aio.lead("e")(plain)                                                 => warning: `@aio.lead` is on plain, which is not an async function
+aio.lead("e")(plain)                                                 => throws: `aio.lead` needs `async with`, or an async function
 aio.lead("e")(generator)                                             => throws: a lock cannot decorate a generator
 aio.lead_until_shutdown("a", None, shutdown=stop)                    => error: cannot lead 'a': work must be a function
 aio.lead_until_shutdown("c", awaits_a_cancelled_task_once, 600, restart=True, shutdown=stop) => error: the work of 'c' has failed
@@ -72,9 +72,9 @@ lead("a", { ttlMs: 15, waitMs: 0 })                                  => warning:
 lead("a", { ttlMs: "15s" })                                          => throws: ttlMs must be a number of milliseconds
 lead("a", { waitMs: false })                                         => throws: waitMs must be a number of milliseconds
 lead("a", { signal: new AbortController() })                         => throws: signal must be an AbortSignal
-leadOnce("b", plain, { ttl: 15, ttlMs: 600000 })                     => warning: leadOnce has no option "ttl"
+leadOnce("b", plain, { ttl: 15, ttlMs: 600000 })                     => throws: leadOnce has no option "ttl"
 leadOnce("c", plain, new AbortController().signal)                   => warning: leadOnce ignores this argument
-leadUntilShutdown("a", plain, { waitMs: 0, signal: AbortSignal.abort() }) => warning: leadUntilShutdown has no option "waitMs"
+leadUntilShutdown("a", plain, { waitMs: 0, signal: AbortSignal.abort() }) => throws: leadUntilShutdown has no option "waitMs"
 leadUntilShutdown("a", plain, { restart: "false" })                  => throws: restart must be true or false
 leadUntilShutdown(7, plain, { restart: true })                       => throws: the stream's name must be a string
 runJob("a", plain, { minHold: 30000 })                               => throws: runJob has no option "minHold"

@@ -44,9 +44,7 @@ function checkOptions(call, given) {
   const known = NAMES[call];
   for (const [name, value] of Object.entries(options)) {
     if (known.includes(name) || value === undefined) continue;
-    const text = `${call} has no option ${JSON.stringify(name)}. Its options are ${known.join(", ")}`;
-    if (call === "runJob" || call === "withLock") throw new TypeError(text);
-    warnOnce(text);
+    throw new TypeError(`${call} has no option ${JSON.stringify(name)}. Its options are ${known.join(", ")}`);
   }
   /** @type {Partial<Options>} */
   const { ttlMs = 15000, url, signal, watchdogMs, waitMs, minHoldMs, restart } = Object.fromEntries(

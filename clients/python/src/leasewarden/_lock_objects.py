@@ -12,7 +12,7 @@ from functools import wraps
 from typing import TYPE_CHECKING, Any, Generic, NoReturn, ParamSpec, TypeVar
 
 from ._endings import Cancelled
-from ._options import Options, warn_if_unfinished, warn_once
+from ._options import Options, warn_if_unfinished
 from ._server import LockError
 
 _Block = TypeVar("_Block")
@@ -129,13 +129,7 @@ class AsyncLock(_Reusable[AbstractAsyncContextManager[_Held]]):
         self._begin_decorating(function)
         is_async = any(map(inspect.iscoroutinefunction, (function, inspect.unwrap(function))))
         if inspect.isfunction(function) and not is_async:
-            if self._call == "lock":
-                raise TypeError(_USE_ASYNC_WITH.format(self._call))
-            # A plain function may return a coroutine, so this is only a warning.
-            warn_once(
-                f"`@aio.lead` is on {function.__name__}, which is not an async function. "
-                "Unless it returns a coroutine, use `@leasewarden.lead`"
-            )
+            raise TypeError(_USE_ASYNC_WITH.format(self._call))
 
         @wraps(function)
         async def locked(*args: _Arguments.args, **kwargs: _Arguments.kwargs) -> _Result:

@@ -49,7 +49,7 @@ def milliseconds(name: str, value: object) -> int:
 def check_name(name: str, value: object) -> None:
     if callable(value):
         raise TypeError(f'{name} must be a string, but is {value!r}. A decorator needs one, as in @lock("name")')
-    if not isinstance(value, str | bytes):
+    if not isinstance(value, str):
         raise TypeError(f"{name} must be a string, but is {value!r}")
 
 

@@ -153,7 +153,7 @@ async def lead_until_shutdown(
     """
     try:
         options = Options(stream, ttl, watchdog=watchdog, min_hold=min_hold, shutdown=shutdown, url=url)
-        _check_async(work, only_warns=True)
+        _check_async(work)
         turns = Turns(options, restart, shutdown)
     except (TypeError, ValueError) as error:
         # This often runs in a task that nobody awaits before the program ends.
@@ -311,16 +311,13 @@ async def _take_turns(options: Options, work: Work, turns: Turns, shutdown: asyn
             await asyncio.sleep(step)
 
 
-def _check_async(work: Work, *, only_warns: bool = False) -> None:
-    """With `only_warns`, this admits a plain function, because that may return a coroutine."""
+def _check_async(work: Work) -> None:
     check_work(work)
     # A lambda or a wrapper may well return a coroutine, so only a call can tell for sure.
     plain = inspect.unwrap(getattr(work, "__func__", work))
     is_plain = inspect.isfunction(plain) and not any(map(inspect.iscoroutinefunction, (work, plain)))
     if is_plain and plain.__name__ != "<lambda>":
-        if not only_warns:
-            raise TypeError(f"work ({plain.__name__}) is not an async function, so {_IS_PLAIN}")
-        warn_once(f"work ({plain.__name__}) is not an async function. Unless it returns a coroutine, {_IS_PLAIN}")
+        raise TypeError(f"work ({plain.__name__}) is not an async function, so {_IS_PLAIN}")
 
 
 async def _supervise(work: Work, leadership: Leadership, ttl: float) -> None:
