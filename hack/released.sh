@@ -71,6 +71,7 @@ rustix = { version = "1", default-features = false }
 serde.workspace = true
 serde_json.workspace = true
 sha2 = "0.11"
+tempfile = "3"
 tokio.workspace = true
 tokio-util = "0.7"
 tracing.workspace = true
@@ -119,16 +120,32 @@ build_programs() {
   done
 }
 
-# The guides take their code from the examples, except for these.
+# Prints the Rust block of a page that contains a text.
+block() { # page, text
+  awk -v text="$2" '/^```/ { if (index(code, text)) { printf "%s", code; found = 1 }; code = ""; is_rust = /^```rust/; next }
+    is_rust { code = code $0 "\n" }
+    END { exit !found }' "$home/source/$1" || fail "$1 of the previous release has no block with '$2'. Adapt add_guides"
+}
+
+# The guides take their code from the examples, except for these blocks. Each gets what its page leaves to the reader.
 add_guides() {
   add test upgraded_migrate "$home/source/tests/interop/migration_guide.rs"
-  # Each block that begins with its imports becomes a module.
-  awk 'BEGIN { print "#![allow(dead_code)]" }
-    inside && /^```/ { print "}"; inside = 0 }
-    begins && /^use / { print "mod line_" NR " {"; inside = 1 }
-    inside { print }
-    { begins = /^```rust/ }' "$home"/source/{README.md,docs/observability.md} > "$scratch/guides.rs"
   add test upgraded_guides "$scratch/guides.rs"
+  {
+    echo '#![allow(unused)] mod by_hand {'
+    block README.md 'fn by_hand'
+    echo '} mod listener {'
+    block docs/observability.md 'fn listener'
+    echo '} mod fencing { use axum::http::*; use leasewarden::{election::TokenChecker, *};'
+    block docs/fencing.md TokenChecker
+    echo '} mod hook { use leasewarden::change_stream::*; fn hook(follower: Follower, shop: leasewarden::mongodb::Database) {'
+    block docs/change-streams.md on_failure
+    echo '} } mod shutdown { use std::time::Duration; use tokio_util::sync::CancellationToken;
+      async fn stop(coordinator: leasewarden::LeaderElectionCoordinator, listener: tokio::net::TcpListener, routes: axum::Router, stop: CancellationToken)
+      -> anyhow::Result<()> {'
+    block docs/rust.md with_graceful_shutdown
+    echo 'Ok(()) } }'
+  } > "$scratch/guides.rs"
 }
 
 [ -d "$home/source" ] || unpack
