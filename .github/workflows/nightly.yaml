@@ -17,7 +17,7 @@ jobs:
       - uses: actions/checkout@v7.0.1
         with:
           persist-credentials: false
-          fetch-depth: 0 # the released commits are built from the history
+          fetch-depth: 0 # the previous release is built from the history
       - uses: ./.github/actions/setup
       - run: sudo --preserve-env env "PATH=$PATH" make release-check
         env:
@@ -63,7 +63,7 @@ jobs:
       - uses: actions/checkout@v7.0.1
         with:
           persist-credentials: false
-          fetch-depth: 0 # the released commits are built from the history
+          fetch-depth: 0 # the previous release is built from the history
       - uses: ./.github/actions/setup
       - run: make --keep-going test test-long test-release LEASEWARDEN_KUBERNETES=1.37
         env:

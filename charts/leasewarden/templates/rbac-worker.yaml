@@ -51,8 +51,8 @@ rules:
 {{- end }}
 {{- end }}
 {{- with $subjects }}
-{{- /* A roleRef cannot be changed, so each kind of role has a binding of its own. Neither may have the role's name, which released
-charts use for both. Helm creates the new binding before it deletes the old one, so leaders keep their locks. */}}
+{{- /* A roleRef cannot be changed, so each kind of role has a binding of its own. Helm creates the new binding before
+it deletes the old one, so leaders keep their locks. */}}
 {{- $kind := ternary "ClusterRole" "Role" (ne $role "") }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1

@@ -198,7 +198,7 @@ async fn a_leader_that_does_not_spread_stops_within_8_s_and_no_standby_gets_in_b
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_standby_of_the_first_release_may_win_against_a_pause_which_then_names_it() {
+async fn a_standby_of_another_tool_may_win_against_a_pause_which_then_names_it() {
     let mut failures = 0;
     for seed in 0..10 {
         seed_jitter(seed);

@@ -115,7 +115,7 @@ async fn metadata_that_a_controller_adds_does_not_adopt_the_object() {
 }
 
 #[tokio::test]
-async fn with_the_role_of_an_older_version_the_stream_is_declared_and_the_log_names_the_permission() {
+async fn without_the_permission_to_patch_the_stream_is_declared_and_the_log_names_the_permission() {
     let mut stage = Stage::empty("adoption-forbidden").await;
     let user = format!("operator-of-{}", stage.ns.name());
     grant(&stage, Some(("patch", "changestreamleaders")), &user).await;

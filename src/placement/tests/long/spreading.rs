@@ -141,7 +141,7 @@ async fn a_rolling_update_moves_each_stream_about_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_update_from_a_version_without_notes_ends_even() {
+async fn a_migration_from_another_tool_ends_even() {
     in_each_world(400, 1.1, async |world, replicas| {
         world.running(replicas, Kind::Foreign).await;
         roll(world, replicas).await

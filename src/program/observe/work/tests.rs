@@ -122,7 +122,7 @@ fn only_an_undeclared_lease_of_another_tool_is_idle_an_hour_after_its_expiry() {
 }
 
 #[test]
-fn a_short_ttl_and_the_minimum_hold_of_an_older_replica_are_never_overdue() {
+fn a_short_ttl_and_a_minimum_hold_without_a_flag_are_never_overdue() {
     for ttl in [3000, 59_873] {
         let mut lock = lease("a", 1, 100).lock;
         lock.ttl = Some(Duration::from_millis(ttl));
