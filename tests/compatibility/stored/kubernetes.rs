@@ -74,8 +74,10 @@ async fn the_operator_completes_each_status_and_keeps_its_history() {
         let stage = Stage::today().await;
         let objects = stage.install_crd().await;
         let stored = load::leases(&fixture, stage.namespace()).await;
-        let options = "--leader-election=false --health-probe-bind-address= --pause-namespace";
-        let operator = format!("operator {options}={}", stage.namespace().name());
+        // With other options than the writer had, each status would change for that reason alone.
+        let namespace = stage.namespace().name();
+        let options = format!("--pause-namespace={namespace} --crash-takeover-namespace={namespace}");
+        let operator = format!("operator --leader-election=false --health-probe-bind-address= {options}");
         let (operator, server) = (stage.start(&operator).await, stage.start("serve").await);
         operator.metrics_with("operator_leader 1").await;
 
