@@ -1,7 +1,9 @@
 //! The locks, pauses, reports and notes of each store. This version shows them, respects those that are held, and continues their tokens.
 
-use futures_util::{StreamExt, stream};
-use leasewarden_harness::{Mongo, Output, Redis, Store, eventually, output};
+use std::process::Command;
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use leasewarden_harness::{Mongo, Output, Redis, Store, eventually, output, resend_after_standstill};
 use serde_json::{Value, json};
 
 use super::{
@@ -43,24 +45,33 @@ async fn all_locks_in_a_file_are_shown_respected_and_continued() {
 
 async fn check_all(file: &str, load: impl AsyncFn(&Fixture) -> Store) {
     for fixture in Fixture::all(file) {
-        // Notes expire if the machine stands still, so each attempt loads the fixture again.
-        let store = eventually("the notes name the standbys", async || {
-            let store = load(&fixture).await;
-            check_status(&store, &fixture).await.map(|()| store)
-        })
-        .await;
-        // Check several streams at once, because a replica takes an expired Lease only after it has watched it for a TTL.
-        stream::iter(&fixture.streams)
-            .for_each_concurrent(STREAMS_AT_ONCE, |(stream, expected)| {
-                check_next_leader(&store, stream, expected)
-            })
-            .await;
+        // A command that has timed out may have changed the store, so the next attempt begins with the fixture again.
+        let check = async || check_fixture(&fixture, &load).await;
+        if let Err(TimedOut(output)) = resend_after_standstill(check, Result::is_err).await {
+            panic!("{output}");
+        }
     }
 }
 
-/// Compares `status` with what the writer did. Wrong standbys are an error, and any other difference is a panic.
-async fn check_status(store: &Store, fixture: &Fixture) -> Result<(), String> {
-    let list = output(&mut store.command(&["status", "-ojson"])).await.json();
+async fn check_fixture(fixture: &Fixture, load: &impl AsyncFn(&Fixture) -> Store) -> Result<(), TimedOut> {
+    // Notes expire if the machine stands still, so each attempt loads them anew.
+    let store = eventually("the notes name the standbys", async || {
+        let store = load(fixture).await;
+        match finish(&mut store.command(&["status", "-ojson"]), 0).await {
+            Ok(list) => check_status(&list, fixture).map(|()| Ok(store)),
+            Err(timeout) => Ok(Err(timeout)),
+        }
+    })
+    .await?;
+    // Check several streams at once, because a replica takes an expired Lease only after it has watched it for a TTL.
+    let check = |(stream, expected)| check_next_leader(&store, String::as_str(stream), expected);
+    let streams = stream::iter(&fixture.streams).map(Ok);
+    streams.try_for_each_concurrent(STREAMS_AT_ONCE, check).await
+}
+
+/// Compares the output of `status` with what the writer did. Wrong standbys are an error, and any other difference is a panic.
+fn check_status(list: &str, fixture: &Fixture) -> Result<(), String> {
+    let list: Value = serde_json::from_str(list).unwrap();
     let rows = list.get("items").unwrap_or(&list).as_array().unwrap();
     let rows: Vec<_> = rows.iter().map(shown).collect();
     let mut result = Ok(());
@@ -115,38 +126,45 @@ pub(super) fn shown(row: &Value) -> Value {
 }
 
 /// Checks that a held lock keeps a new replica out until somebody frees it, and that this replica then gets a higher token.
-async fn check_next_leader(store: &Store, stream: &str, expected: &Expected) {
+async fn check_next_leader(store: &Store, stream: &str, expected: &Expected) -> Result<(), TimedOut> {
     if expected.is_held {
-        run_once(store, stream, &["--no-wait"]).await.assert(75, "");
+        finish(&mut print_token(store, stream, &["--no-wait"]), 75).await?;
         let holder = expected.shows["holder"].as_str().unwrap();
         // Only the operator ends the pause of a `spec.paused`.
         if holder.contains("spec.paused") {
-            return;
+            return Ok(());
         }
         let free: &[&str] = if holder.starts_with("paused: ") {
             &["resume", stream]
         } else {
             &["release", stream, "--force", "--yes"]
         };
-        output(&mut store.command(free)).await.success();
+        finish(&mut store.command(free), 0).await?;
     }
-    let token: i64 = run_once(store, stream, &[])
-        .await
-        .success()
-        .trim()
-        .parse()
-        .unwrap();
-    assert!(
-        expected.last_token > RAISED_TOKEN,
-        "any new token would be higher"
-    );
-    assert!(token > expected.last_token, "{stream} has got the token {token}");
+    let token = finish(&mut print_token(store, stream, &[]), 0).await?;
+    let (token, last): (i64, _) = (token.trim().parse().unwrap(), expected.last_token);
+    assert!(last > RAISED_TOKEN, "any new token would be higher than {last}");
+    assert!(token > last, "{stream} has got the token {token}");
+    Ok(())
 }
 
-async fn run_once(store: &Store, stream: &str, options: &[&str]) -> Output {
+fn print_token(store: &Store, stream: &str, options: &[&str]) -> Command {
     let mut run = store.command(&["run", stream, "--ttl=1h"]);
-    run.args(options);
     // The fixtures have a dot only in the names of streams that were led with this option.
     run.args(stream.contains('.').then_some("--exact-name"));
-    output(run.args(["--", "printenv", "LEASEWARDEN_TOKEN"])).await
+    run.args(options).args(["--", "printenv", "LEASEWARDEN_TOKEN"]);
+    run
+}
+
+/// A command whose request to the store has taken too long. No setting lengthens that time.
+struct TimedOut(Output);
+
+/// Runs a command that must exit with `code`, and returns its standard output.
+async fn finish(command: &mut Command, code: i32) -> Result<String, TimedOut> {
+    let output = output(command).await;
+    if output.code() != Some(code) && output.stderr.contains("did not answer within") {
+        return Err(TimedOut(output));
+    }
+    assert_eq!(output.code(), Some(code), "{output}");
+    Ok(output.stdout)
 }
