@@ -149,7 +149,8 @@ pub(super) fn sqlite(fixture: &Fixture) -> Store {
     // These columns count from the start of the machine. The 0 of a pause is no time, and stays.
     let by = (leasewarden_harness::now() / 1000) as i64 - fixture.micros_since_boot.unwrap();
     let to_this_boot = "UPDATE locks
-        SET written = iif(written = 0, 0, written + ?1), valid_until = valid_until + ?1, expires = expires + ?1";
+        SET written = CASE written WHEN 0 THEN 0 ELSE written + ?1 END,
+            valid_until = valid_until + ?1, expires = expires + ?1";
     locks.execute(to_this_boot, [by]).unwrap();
     if let Ok(mut to_today) = locks.prepare("UPDATE past_streams SET day = day + ?1") {
         to_today.execute([fixture.days_since_dump()]).unwrap();
