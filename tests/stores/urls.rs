@@ -126,7 +126,7 @@ fn a_wrong_url_is_refused_with_the_right_spelling() {
         ("rediss://localhost?ssl=False", "redis:// for plain text"),
         ("redis://localhost?ssl_ca_certs=ca.pem", "rediss://"),
         ("redis://localhost?db=3", "redis://HOST/3"),
-        ("redis://localhost/2?database=3", "use database 2"),
+        ("redis://localhost/2?database=3", "redis://HOST/3"),
         ("redis://localhost?password=secret", "USER:PASSWORD@"),
         ("redis+unix:///socket?password=secret", "pass=PASSWORD"),
         ("redis://user:1?secret@localhost", "%3F"),

@@ -3,7 +3,7 @@
 import asyncio
 import os
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack, ExitStack, contextmanager
 from contextvars import copy_context
@@ -223,6 +223,7 @@ def a_decorated_function_never_runs_unlocked_in_silence(stream: str) -> None:
         (aio.lock, async_generator, "Take the lock inside it"),
         (aio.lead, async_generator, "Take the lock inside it"),
         (aio.lock, pass_through, "use `leasewarden.lock`"),
+        (aio.lead, pass_through, "use `leasewarden.lead`"),
     ]
     for plain in lock, lead:
         cases += [
@@ -242,17 +243,6 @@ def a_decorated_function_never_runs_unlocked_in_silence(stream: str) -> None:
     lock(stream)(lambda: generator())()
     logged("does not cover the generator")
     logged("does not compete", 0)
-
-
-@promise
-async def lead_decorates_a_plain_function_that_returns_a_coroutine(stream: str) -> None:
-    @aio.lead(stream)
-    def later(number: int) -> Awaitable[int]:
-        return asyncio.sleep(0, number)
-
-    assert [await later(1), await later(2)] == [1, 2]
-    logged("Unless it returns a coroutine")
-    has_outcomes(stream, "finished", "finished")
 
 
 @promise
