@@ -16,7 +16,7 @@ awk -v heading="$heading" '
     /^ *(- |#|$)/ || !text { printf "%s%s", newline, $0 }
     !/^ *(- |#|$)/ && text { sub(/^ */, " "); printf "%s", $0 }
     { text = $0 != ""; newline = "\n" }
-    END { print ""; exit !any }' CHANGELOG.md | sed -E "s,\]\(,](!,g; s,\]\(!(https?:),](\1,g; s,\]\(!,]($files/,g" || {
+    END { print ""; exit !any }' CHANGELOG.md | sed -E "s,\]\(,](!,g; s,\]\(!(https?:),](\1,g; s,\]\(!#,](!CHANGELOG.md#,g; s,\]\(!,]($files/,g" || {
     echo "CHANGELOG.md has no section [$version]" >&2
     exit 1
 }
