@@ -163,9 +163,9 @@ fn priority(
         lease_resource_version: before.lease_resource_version.clone(),
         ..wanted.clone()
     };
-    let [shown_lag, lag] = [before, wanted].map(|status| status.work.as_ref().map(|work| work.lag_seconds));
+    let [shown_lag, lag] = [before, wanted].map(|status| status.work.as_ref()?.lag_seconds);
     if let Some(work) = &mut unchanged.work {
-        work.lag_seconds = shown_lag.flatten();
+        work.lag_seconds = shown_lag;
     }
     let mut is_count_off = false;
     if counts_skips
@@ -188,9 +188,9 @@ fn priority(
         // and remove it in a hot loop.
         (Some(_), None) => is_due || wanted.holder_identity.is_none(),
     };
-    let is_lag_off = match (shown_lag, lag.flatten()) {
-        (Some(Some(shown)), Some(lag)) => shown.abs_diff(lag) > LAG_TOLERANCE.max(lag.unsigned_abs() / 10),
-        (Some(None), Some(_)) => true,
+    let is_lag_off = match (shown_lag, lag) {
+        (Some(shown), Some(lag)) => shown.abs_diff(lag) > LAG_TOLERANCE.max(lag.unsigned_abs() / 10),
+        (None, Some(_)) => true,
         _ => false,
     };
     if !refresh {
