@@ -146,14 +146,7 @@ async fn each_follower_handles_an_order_in_mongodb() {
 async fn the_leader_service_labels_its_pod() {
     let namespace = namespace().await;
     let pods = namespace.api::<Pod>();
-    let pod =
-        json!({"metadata": {"name": "shop"}, "spec": {"containers": [{"name": "shop", "image": "shop"}]}});
-    let pod: Pod = serde_json::from_value(pod).unwrap();
-    // A new namespace gets its service account a moment later.
-    eventually("the Pod is created", async || {
-        pods.create(&PostParams::default(), &pod).await.ok()
-    })
-    .await;
+    namespace.create_pod(json!({"name": "shop"})).await;
     let mut service = example("leader_service", &namespace);
     let service = Process::start(
         service

@@ -1,10 +1,7 @@
 //! The annotation beside the label of a leader's Pod. A successor needs it to remove the label of a frozen leader.
 
 use k8s_openapi::api::core::v1::Pod;
-use kube::{
-    ResourceExt,
-    api::{ListParams, PostParams},
-};
+use kube::{ResourceExt, api::ListParams};
 use leasewarden_harness::{Process, Signal, Store, eventually};
 use serde_json::json;
 
@@ -16,15 +13,7 @@ async fn each_version_removes_the_label_of_a_frozen_leader_of_the_other() {
     let (namespace, pods) = (old.namespace().name(), old.namespace().api::<Pod>());
     let mut frozen = Vec::new();
     for (name, stage) in [("first", &old), ("second", &new), ("third", &old)] {
-        let pod =
-            json!({"metadata": {"name": name}, "spec": {"containers": [{"name": "shop", "image": "shop"}]}});
-        let pod: Pod = serde_json::from_value(pod).unwrap();
-        // A new namespace gets its service account a moment later.
-        eventually("the Pod is created", async || {
-            pods.create(&PostParams::default(), &pod).await.ok()
-        })
-        .await;
-
+        stage.namespace().create_pod(json!({"name": name})).await;
         let mut run = stage.command("run orders --ttl=1h --label-leader -- sleep 3600");
         let leader = Process::start(run.env("POD_NAME", name).env("POD_NAMESPACE", namespace));
         eventually(("the label is only on", name), async || {

@@ -3,8 +3,8 @@
 use std::process::Command;
 
 use http::StatusCode;
-use k8s_openapi::api::{core::v1::Pod, rbac::v1::Role};
-use kube::api::{DeleteParams, Patch, PatchParams, PostParams};
+use k8s_openapi::api::rbac::v1::Role;
+use kube::api::{DeleteParams, Patch, PatchParams};
 use leasewarden_controlplane::ControlPlane;
 use leasewarden_faultproxy::{Canned, Fault, FaultProxy, Match};
 use leasewarden_harness::http::{Reply, get, post};
@@ -206,14 +206,7 @@ async fn the_label_needs_the_own_pod_and_only_the_permission_to_patch_it() {
     for one in &both {
         one.is_denied("Check the variables POD_NAME").await;
     }
-    let pod =
-        json!({"metadata": {"name": "shop"}, "spec": {"containers": [{"name": "shop", "image": "shop"}]}});
-    let pod: Pod = serde_json::from_value(pod).unwrap();
-    // A new namespace gets its service account a moment later.
-    eventually("the Pod is created", async || {
-        team.ns.api().create(&PostParams::default(), &pod).await
-    })
-    .await;
+    team.ns.create_pod(json!({"name": "shop"})).await;
     for one in &both {
         one.gets_ready().await;
     }

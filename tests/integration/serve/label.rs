@@ -15,16 +15,8 @@ const LABEL: &str = "leasewarden.dev/leads.orders";
 async fn the_pod_is_labelled_only_while_it_leads() {
     let ns = Namespace::new("http-label").await;
     let pods = ns.api::<Pod>();
-    let pod = json!({
-        "metadata": {"name": "shop", "labels": {"app": "shop", STALE: "true"}},
-        "spec": {"containers": [{"name": "shop", "image": "shop"}]},
-    });
-    let pod: Pod = serde_json::from_value(pod).unwrap();
-    // A new namespace gets its service account a moment later.
-    eventually("the Pod is created", || async {
-        pods.create(&kube::api::PostParams::default(), &pod).await.ok()
-    })
-    .await;
+    ns.create_pod(json!({"name": "shop", "labels": {"app": "shop", STALE: "true"}}))
+        .await;
     let labels = || async {
         let pod = pods.get("shop").await.unwrap();
         let labels = pod.labels().keys().filter(|label| label.contains("leasewarden"));

@@ -5,10 +5,12 @@ use std::{
     process::Command,
 };
 
-use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
+use k8s_openapi::{
+    api::core::v1::Pod, apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition,
+};
 use kube::{
     Api, Client, Config, ResourceExt,
-    api::{ListParams, Patch, PatchParams},
+    api::{ListParams, Patch, PatchParams, PostParams},
 };
 use leasewarden::{LeaseLockService, crd::ChangeStreamLeader};
 use leasewarden_controlplane::{ControlPlane, TestNamespace};
@@ -117,6 +119,17 @@ impl Namespace {
         K: kube::Resource<Scope = k8s_openapi::NamespaceResourceScope, DynamicType = ()>,
     {
         Api::namespaced(self.client.clone(), self.name())
+    }
+
+    /// Creates a Pod with this metadata. No node runs it.
+    pub async fn create_pod(&self, metadata: Value) {
+        let pod = json!({"metadata": metadata, "spec": {"containers": [{"name": "shop", "image": "shop"}]}});
+        let pod: Pod = serde_json::from_value(pod).unwrap();
+        // A new namespace gets its service account a moment later.
+        eventually("the Pod is created", async || {
+            self.api().create(&PostParams::default(), &pod).await
+        })
+        .await;
     }
 
     /// The path of a Lease, as the API server and the rules of a proxy know it.

@@ -1,6 +1,6 @@
 //! Several Pods under `serve` and `run`: only the leader keeps the label.
 
-use kube::api::{ListParams, Patch, PatchParams, PostParams};
+use kube::api::{ListParams, Patch, PatchParams};
 use leasewarden_faultproxy::{Canned, Fault, FaultProxy, Match};
 use leasewarden_harness::notice_standstill;
 use tokio::{
@@ -15,14 +15,7 @@ const HOUR_MS: u64 = 3_600_000;
 async fn with_pods(namespace: &str, pods: &[&str]) -> Namespace {
     let ns = Namespace::new(namespace).await;
     for name in pods {
-        let pod =
-            json!({"metadata": {"name": name}, "spec": {"containers": [{"name": "shop", "image": "shop"}]}});
-        let pod: Pod = serde_json::from_value(pod).unwrap();
-        // A new namespace gets its service account a moment later.
-        eventually("the Pod is created", async || {
-            ns.api().create(&PostParams::default(), &pod).await.ok()
-        })
-        .await;
+        ns.create_pod(json!({"name": name})).await;
     }
     ns
 }
