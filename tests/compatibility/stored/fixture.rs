@@ -1,4 +1,4 @@
-//! Finds the fixtures, and moves their times to the present. What a store does with the text is left to [`load`](super::load).
+//! Finds the fixtures, and moves their times to the present. [`load`](super::load) puts them into a store.
 
 use std::{
     collections::BTreeMap,
@@ -28,7 +28,7 @@ pub(super) fn files(name: &str) -> Vec<PathBuf> {
     files
 }
 
-/// What one commit has written to one store.
+/// The data that one commit has written to one store.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(super) struct Fixture {
@@ -40,7 +40,7 @@ pub(super) struct Fixture {
     pub(super) streams: BTreeMap<String, Expected>,
 }
 
-/// What the writer did with a stream.
+/// The state in which the writer left a stream.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(super) struct Expected {

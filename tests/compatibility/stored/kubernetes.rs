@@ -1,4 +1,4 @@
-//! What only Kubernetes stores: the statuses of ChangeStreamLeaders, the labels of leaders' Pods, and a hold that only its TTL reveals.
+//! The data that only Kubernetes stores: the statuses of ChangeStreamLeaders, the labels of leaders' Pods, and a hold that only its TTL reveals.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use super::{fixture::Fixture, load, locks::shown};
 use crate::support::Stage;
 
-/// What a status says about the present leader.
+/// The fields of a status that describe the present leader.
 const LEADER: [&str; 5] = [
     "holderIdentity",
     "fencingToken",

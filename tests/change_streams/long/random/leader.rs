@@ -93,7 +93,7 @@ impl Leader {
         let follower = follower.on_failure(async move |failure: Failure| this.decide(failure).await);
         let leadership = &self.leadership;
         let running = match call {
-            Call::Run => follower
+            Call::EachWithPlainClosure => follower
                 .run_each(leadership, |event| self.handle(vec![event], None))
                 .boxed_local(),
             Call::Each => follower

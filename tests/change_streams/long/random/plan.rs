@@ -14,7 +14,7 @@ use super::documents::{one_in, pick};
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum Call {
-    Run,
+    EachWithPlainClosure,
     Each,
     InTransactions,
     Batches,
@@ -63,7 +63,13 @@ impl Plan {
         );
         let lookup = || Some(After::UpdateLookup);
         Self {
-            call: [Run, Each, InTransactions, Batches, BatchesInTransactions][(seed % 5) as usize],
+            call: [
+                EachWithPlainClosure,
+                Each,
+                InTransactions,
+                Batches,
+                BatchesInTransactions,
+            ][(seed % 5) as usize],
             whole_database,
             decoding: if whole_database {
                 Decoding::Document
