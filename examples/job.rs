@@ -14,7 +14,7 @@ async fn main() -> anyhow::Result<()> {
     let answer = tokio::select! {
         biased;
         _ = terminate.recv() => anyhow::bail!("got SIGTERM before the report began"),
-        answer = elector.try_lead("report") => answer, // waits while the store is down
+        answer = elector.try_lead("report") => answer, // waits up to half the hold while the store is down
     };
     match answer {
         Err(LockError::Held { holder, .. }) => println!("skipped: {holder} has the lock"),

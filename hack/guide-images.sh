@@ -9,7 +9,10 @@ files=$(mktemp -d)
 trap 'rm -rf "$files"' EXIT
 
 # sidecar.md
-hack/image.sh "$images/curl.tar" docker.io/curlimages/curl:8.11.1 "$(command -v curl)"
+for program in sh sed sleep; do
+    install -D "$(type -P $program)" "$files/curl/usr/local/bin/$program"
+done
+LEASEWARDEN_IMAGE_FILES=$files/curl hack/image.sh "$images/curl.tar" docker.io/curlimages/curl:8.11.1 "$(command -v curl)"
 
 # leader-service.md
 install -D "$leasewarden" "$files/shop/usr/local/bin/leasewarden"

@@ -145,6 +145,13 @@ const ONE_LINE: &str =
         description = "About how many seconds the work is behind its input"
     ),
     printcolumn(
+        name = "Finished",
+        type_ = "date",
+        json_path = ".status.lastFinishedTime",
+        priority = 1,
+        description = "How long ago a run of the job last finished"
+    ),
+    printcolumn(
         name = "Why",
         type_ = "string",
         json_path = r#".status.conditions[?(@.type=="Working")].message"#,
@@ -319,6 +326,10 @@ pub struct ChangeStreamLeaderStatus {
     /// The report of the present or the last leader about its work. Absent if it reports nothing, as with other tools.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub work: Option<WorkStatus>,
+
+    /// When a run of the job last finished, by the clock of its leader. Failed and interrupted runs do not count. Absent until the first one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_finished_time: Option<Time>,
 
     /// The last 10 leaderships before the present one, the latest first. Gaps in leaseTransitions are leaderships that were too
     /// short for the operator to see.

@@ -83,6 +83,7 @@ fn the_columns_are_as_documented() {
             "Token integer 1 .status.fencingToken",
             r#"Reason string 1 .status.conditions[?(@.type=="Held")].reason"#,
             "Lag integer 1 .status.work.lagSeconds",
+            "Finished date 1 .status.lastFinishedTime",
             r#"Why string 1 .status.conditions[?(@.type=="Working")].message"#,
         ]
     );

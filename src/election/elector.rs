@@ -1,6 +1,9 @@
 //! [`LeaderElector`]: starts an [`Instance`] for each [`Call`], with its [`Settings`] and its [`Shared`] state.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::AtomicU64},
+    time::Duration,
+};
 
 use tokio::{sync::oneshot, time::timeout};
 use tokio_util::sync::CancellationToken;
@@ -16,7 +19,7 @@ use super::{
 use crate::{
     lock::{InstanceId, InvalidInput, LockError, LockService, StreamName, Ttl, backend_of},
     placement::Replica,
-    support::{log::emit, mutex::lock, telemetry::ELECTION},
+    support::{log::emit, telemetry::ELECTION},
 };
 
 /// The shortest watchdog. A lower value would stop healthy work on a busy machine, and is probably a mistake in the unit.
@@ -80,8 +83,8 @@ impl LeaderElector {
     /// Keeps each lock held for at least this long after it was acquired, even if the leadership is released earlier and the process
     /// has exited. Use it for jobs that another instance must not run again soon afterwards. Default: zero.
     ///
-    /// If the process crashes, the lock expires after its TTL. If it expires in an outage of the lock service, a warning says that the job
-    /// may run again, and this process tries in the background to acquire it for the rest of the hold.
+    /// If the process crashes, the lock expires after its TTL. Electors with a minimum hold still stay away until this one is over.
+    /// With your own lock service, that needs [`LockService::notes`].
     #[must_use]
     pub fn min_hold(mut self, min_hold: Duration) -> Self {
         self.settings.min_hold = min_hold;
@@ -169,10 +172,14 @@ impl LeaderElector {
 
     /// Leads `stream`, or returns an error if another instance leads it.
     ///
-    /// If the lock service does not answer, this waits until it does. To limit that, use [`tokio::time::timeout`].
+    /// Pass your job to [`Leadership::run_and_release`]. If you only drop the leadership, the job does not count as finished.
+    ///
+    /// If the lock service does not answer, this waits until it does. With a [minimum hold](Self::min_hold), it gives up after half of that
+    /// time, but at least 2 s, because a later grant could repeat the run of another replica.
     ///
     /// # Errors
-    /// [`LockError::Held`] if another instance leads, or [`LockError::ActionRequired`] as for [`lead`](Self::lead).
+    /// [`LockError::Held`] if another instance leads, [`LockError::Unknown`] if it gives up, or [`LockError::ActionRequired`] as for
+    /// [`lead`](Self::lead).
     ///
     /// # Cancellation
     /// As for [`lead`](Self::lead).
@@ -250,12 +257,6 @@ impl LeaderElector {
         }
     }
 
-    /// Returns a receiver if the lock has expired before its minimum hold was saved. It gets a value if the background retry
-    /// saves the hold. Call this after the release.
-    pub(crate) fn take_missed_hold(&self) -> Option<oneshot::Receiver<()>> {
-        lock(&self.shared.missed_hold).take()
-    }
-
     /// Like [`lead`](Self::lead), but returns `None` once `stop` has completed. An acquisition may succeed just as this call
     /// gives up, so it waits briefly for the release of such a lock before it returns.
     pub(crate) async fn lead_unless(
@@ -290,6 +291,7 @@ impl LeaderElector {
             id: InstanceId::unique(&self.settings.name)?,
             stream: StreamName::new(stream)?,
             released: CancellationToken::new(),
+            hold_until: AtomicU64::new(0),
         })
     }
 }

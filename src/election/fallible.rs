@@ -1,12 +1,13 @@
 //! The methods for work that returns a `Result`. An error counts as a failure of the work, as a panic does.
 
-use std::{fmt::Display, future::Future};
+use std::{fmt::Display, future::Future, sync::Arc};
 
 use super::{
     coordinator::{CoordinatorError, LeaderElectionCoordinator},
     leadership::Leadership,
     stream::DeploymentMode,
     validity::LeadershipLost,
+    work::Work,
 };
 use crate::support::{log::emit, telemetry::ELECTION};
 
@@ -47,8 +48,8 @@ impl LeaderElectionCoordinator {
 
 impl Leadership {
     /// [Runs](Self::run) `work`, and then [releases](Self::release) the lock, however the work has ended. If it returns an error, the
-    /// stream shows as `Failing`, unless the work was asked to stop. Use this for a job or a plain lock. If you instead return early
-    /// with `?` and drop the leadership, a job counts as finished, and your program may exit before the release.
+    /// stream shows as `Failing`, unless the work was asked to stop. Use this for a job or a plain lock. If you instead only drop the
+    /// leadership, a job does not count as finished, and your program may exit before the release.
     ///
     /// The error may have secrets in it, so the lock says only `returned an error`. To show a cause there, call [`fail`](Self::fail) first.
     ///
@@ -75,7 +76,7 @@ impl Leadership {
     /// [`LeadershipLost`] if leadership was lost before `work` was done.
     ///
     /// # Cancellation
-    /// If you drop the future, `work` is dropped too, and the release begins.
+    /// If you drop the future, `work` is dropped too, and the release begins. A job then counts as failed.
     pub async fn run_and_release<F, T, E>(
         self,
         work: impl FnOnce(Self) -> F,
@@ -83,7 +84,9 @@ impl Leadership {
     where
         F: Future<Output = Result<T, E>>,
     {
+        let mut unfinished = Unfinished(Some(Arc::clone(self.work())));
         let result = self.run(async { work(self.clone()).await }).await;
+        unfinished.0 = None;
         if matches!(result, Ok(Err(_))) {
             self.returned_error();
         }
@@ -96,6 +99,18 @@ impl Leadership {
         if !self.is_stop_requested() {
             // Prefer the more specific cause that a change stream follower may have recorded with `suspect_failure`.
             self.fail(self.work().suspected(self.now()).unwrap_or("returned an error"));
+        }
+    }
+}
+
+/// Notes that the work was cancelled, if it is dropped while it still has the work.
+struct Unfinished(Option<Arc<Work>>);
+
+impl Drop for Unfinished {
+    fn drop(&mut self) {
+        // A panic is the more exact cause.
+        if let Some(work) = self.0.as_ref().filter(|_| !std::thread::panicking()) {
+            work.set_cancelled();
         }
     }
 }
@@ -151,6 +166,32 @@ mod tests {
             let result = leadership.run_and_release(|job| work(job, manner)).await;
             assert_eq!(result.unwrap().is_ok(), outcome == Finished);
             assert_eq!(store.end(), (Some(outcome), cause.map(str::to_owned)), "{manner}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_job_that_is_dropped_has_not_finished_and_one_that_is_cancelled_has_failed() {
+        let store = Store::new();
+        drop(store.elector(15).try_lead("export").await.unwrap());
+        sleep(secs(0.1)).await;
+        assert_eq!(store.end(), (Some(Stopped), None));
+
+        for (is_job, end) in [
+            (true, (Some(Failed), Some("cancelled before its end".to_owned()))),
+            (false, (None, None)),
+        ] {
+            let elector = store.elector(15);
+            let leadership = if is_job {
+                elector.try_lead("export").await
+            } else {
+                elector.lead("export").await
+            };
+            let run = leadership
+                .unwrap()
+                .run_and_release(|job| work(job, "is cancelled"));
+            assert!(tokio::time::timeout(secs(1.0), run).await.is_err());
+            sleep(secs(0.1)).await;
+            assert_eq!(store.end(), end);
         }
     }
 

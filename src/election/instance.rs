@@ -8,7 +8,14 @@ mod release;
 mod renewal;
 mod standby;
 
-use std::{future::pending, sync::Arc, time::Duration};
+use std::{
+    future::pending,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
 use futures_util::future::join;
 use tokio::{
@@ -65,6 +72,8 @@ pub(super) struct Instance {
     pub(super) id: InstanceId,
     /// Cancelled when the instance is done with the lock: it has released it, left a minimum hold, or left it to expire.
     pub(super) released: CancellationToken,
+    /// The end of the hold that a job puts on record, in milliseconds since 1970. Zero for other work.
+    pub(super) hold_until: AtomicU64,
 }
 
 impl Instance {
@@ -74,13 +83,14 @@ impl Instance {
         let guard = self.released.clone().drop_guard();
         self.clock().runtime().spawn(async move {
             // `run` borrows `self`, because moving it would store a second copy in this task's future.
-            let missed = self.run(elected).await.map(|hold| (hold, self.miss_hold()));
+            let missed = self.run(elected).await;
+            let missed = missed.map(|hold| (hold, self.shared.releases.in_flight.token()));
             // Flush the log first, because the program may exit as soon as it learns of the release.
             flush().await;
             drop(guard);
-            if let Some((hold, saved)) = missed {
+            if let Some((hold, _in_flight)) = missed {
                 // Boxed, so that this rare path does not enlarge the future of every instance.
-                Box::pin(self.restore(&hold, saved)).await;
+                Box::pin(self.restore(&hold)).await;
             }
         });
         answer
@@ -94,7 +104,7 @@ impl Instance {
         self.settings.ttl.as_duration()
     }
 
-    /// Acquires, renews and releases the lock. If the lock has expired before its minimum hold was saved, returns the hold for a
+    /// Acquires, renews and releases the lock. If the lock has expired before it was extended to its minimum hold, returns the hold for a
     /// retry.
     async fn run(&self, elected: oneshot::Sender<Answer>) -> Option<Hold> {
         let seat = self
@@ -117,9 +127,10 @@ impl Instance {
             // A clone has outlived the loss. The lock is left to expire, because that clone may still act.
             return None;
         }
-        let was_accepted = accepted.try_recv().is_ok();
-        let was_stopped = !was_accepted || stop.has(StopReason::Moved) || stop.has(StopReason::Shutdown);
-        let report = self.last_report(&work, valid_until.is_none(), was_stopped);
+        if accepted.try_recv().is_err() {
+            work.end(Ending::NotBegun);
+        }
+        let report = self.last_report(&work, &stop, valid_until.is_none());
         if let Some(last_leader_check) = work.last_leader_check() {
             // The program may still act on a true result of `Election::is_leader`. Give it the same safety margin as after a
             // loss. The check fell within a grant, so the lock does not expire during this wait.
@@ -133,7 +144,8 @@ impl Instance {
         // After a move, leave no minimum hold, because it would keep the next leader waiting. The exception is a job that has run to its
         // end, which must not run again.
         let is_complete = self.call.is_finite() && hold.report.outcome == Some(Outcome::Finished);
-        if was_accepted && (is_complete || !stop.has(StopReason::Moved)) && self.clock().now() < hold.end {
+        if work.has_begun() && (is_complete || !stop.has(StopReason::Moved)) && self.clock().now() < hold.end
+        {
             let reason = state.borrow().why_lost(&self.stream).reason;
             let extension = match (valid_until, reason) {
                 (Some(valid_until), _) => Box::pin(self.extend(&hold, valid_until)).await,
@@ -151,18 +163,23 @@ impl Instance {
     }
 
     /// How the work has ended, now that the last clone of the [`Leadership`] is gone.
-    fn last_report(&self, work: &Work, was_lost: bool, was_stopped: bool) -> WorkReport {
-        let ending = if was_stopped {
+    fn last_report(&self, work: &Work, stop: &Stop, was_lost: bool) -> WorkReport {
+        let is_job = self.call.kind == Kind::TryLead || !self.settings.min_hold.is_zero();
+        let ending = if stop.has(StopReason::Moved) || stop.has(StopReason::Shutdown) {
             Ending::Stopped
         } else if was_lost {
             Ending::lost()
-        } else if (self.call.kind == Kind::TryLead || !self.settings.min_hold.is_zero()) && !work.has_ended()
-        {
+        } else if !is_job || work.has_ended() {
             // Only for a job does a release imply success. Other work releases its lock in the same way when it is done and when
             // it shuts down.
+            Ending::Unknown
+        } else if work.was_cancelled() {
+            Ending::failed("cancelled before its end")
+        } else if stop.has(StopReason::Released) {
             Ending::Finished
         } else {
-            Ending::Unknown
+            // The leadership was only dropped. The job may have left early with `?`, or may be done.
+            Ending::Stopped
         };
         let now = self.clock().now();
         work.close(now, ending);
@@ -173,7 +190,7 @@ impl Instance {
 
     /// Acquires the lock, and sends the result to the caller of `lead`. Returns `None` after an error, or if the caller has gone.
     async fn compete(&self, seat: Option<&Seat>, mut elected: oneshot::Sender<Answer>) -> Option<Elected> {
-        let mut may_hold = true;
+        let mut may_hold = false;
         tokio::select! {
             biased;
             () = elected.closed() => {}
@@ -191,7 +208,7 @@ impl Instance {
                         let work = Arc::clone(&work);
                         let locks = Arc::clone(&self.settings.locks);
                         seat.lead(leadership.token(), move || {
-                            work.moved(locks.clock().now());
+                            work.asked_to_stop(locks.clock().now());
                             stop.request(StopReason::Moved);
                         });
                     }
@@ -250,7 +267,9 @@ impl Instance {
         )
     }
 
-    fn request(&self, operation: Operation, report: WorkReport) -> LockRequest<'_> {
+    fn request(&self, operation: Operation, mut report: WorkReport) -> LockRequest<'_> {
+        let is_running = operation != Operation::Release && !report.is_minimum_hold;
+        report.hold_until = Some(self.hold_until.load(Relaxed)).filter(|end| is_running && *end > 0);
         LockRequest {
             grace_period: self.settings.grace_period,
             // A minimum hold must outlast the process, so the exit of the process must not free the lock.

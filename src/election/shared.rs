@@ -9,10 +9,7 @@ use std::{
     time::Duration,
 };
 
-use tokio::{
-    sync::{oneshot, watch},
-    time::Instant,
-};
+use tokio::{sync::watch, time::Instant};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::{
@@ -30,8 +27,6 @@ pub(crate) struct Shared {
     pub(super) queues: Arc<Queues>,
     pub(super) retry_warnings: Arc<RetryWarnings>,
     pub(crate) releases: Arc<Releases>,
-    /// Set if a lock has expired before its minimum hold was saved. See `LeaderElector::take_missed_hold`.
-    pub(super) missed_hold: Arc<Mutex<Option<oneshot::Receiver<()>>>>,
     /// This process's membership in `placement`.
     pub(crate) replica: Option<Arc<Replica>>,
     pub(super) liveness: Option<Arc<Liveness>>,
@@ -54,7 +49,8 @@ pub(super) struct Stall {
 const DENIAL_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) struct Releases {
-    pub(super) in_flight: TaskTracker,
+    /// Tracks the releases, and the tries to restore a minimum hold.
+    pub(crate) in_flight: TaskTracker,
     is_shutting_down: AtomicBool,
     /// When the current series of denials began, and the latest of them. All streams share it, because a coordinator stops them
     /// one by one, and separate timeouts would add up.

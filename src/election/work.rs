@@ -12,6 +12,7 @@ use std::{
 use jiff::Timestamp;
 use tokio::sync::Notify;
 
+use super::stop::{Stop, StopReason};
 use crate::{
     lock::{Message, Moment, Outcome, Skips, WorkReport},
     support::mutex::lock,
@@ -31,6 +32,8 @@ pub(crate) enum Ending {
     Finished,
     /// The work was asked to stop.
     Stopped,
+    /// The lock was acquired, but the work never began. It counts as stopped, and leaves no minimum hold.
+    NotBegun,
     Failed(Message),
     /// The watchdog has seen no progress.
     Stalled,
@@ -48,11 +51,21 @@ impl Ending {
         Self::failed("lost the lock")
     }
 
+    /// The end of a job that has stopped on request. After a pause or a transfer, it may run again. After a shutdown, its hold applies
+    /// and this run is lost, so that is a failure.
+    pub(crate) fn of_interrupted_job(stop: &Stop) -> Self {
+        if stop.has(StopReason::Shutdown) && !stop.has(StopReason::Moved) {
+            Self::failed("interrupted by a shutdown")
+        } else {
+            Self::Stopped
+        }
+    }
+
     /// The outcome that a store keeps, and the reason for a failure.
     pub(crate) fn into_parts(self) -> (Option<Outcome>, Option<Message>) {
         match self {
             Self::Finished => (Some(Outcome::Finished), None),
-            Self::Stopped => (Some(Outcome::Stopped), None),
+            Self::Stopped | Self::NotBegun => (Some(Outcome::Stopped), None),
             Self::Failed(why) => (Some(Outcome::Failed), Some(why)),
             Self::Stalled => (Some(Outcome::Stalled), None),
             Self::Unknown => (None, None),
@@ -74,6 +87,9 @@ pub(super) struct Work {
 #[derive(Debug, Default)]
 struct State {
     has_ended: bool,
+    never_began: bool,
+    /// Whether the future of `run_and_release` was dropped while the work ran.
+    was_cancelled: bool,
     outcome: Option<Outcome>,
     /// The first failure. The work may still run.
     failure: Option<Message>,
@@ -83,8 +99,8 @@ struct State {
     problem: Option<(Moment, &'static str)>,
     /// When the watchdog ended the leadership. Later progress does not undo a stall.
     stalled: Option<Moment>,
-    /// When the work was asked to stop for a move or a pause.
-    moved: Option<Moment>,
+    /// When the work was first asked to stop, for a move, a pause or a shutdown of `serve`.
+    asked_to_stop: Option<Moment>,
     /// When the work last reported its lag, and the value. Each report to the store adds the time since then.
     lag: Option<(Moment, Duration)>,
     skips: Option<Skips>,
@@ -134,6 +150,18 @@ impl Work {
         lock(&self.state).has_ended
     }
 
+    pub(super) fn has_begun(&self) -> bool {
+        !lock(&self.state).never_began
+    }
+
+    pub(super) fn set_cancelled(&self) {
+        lock(&self.state).was_cancelled = true;
+    }
+
+    pub(super) fn was_cancelled(&self) -> bool {
+        lock(&self.state).was_cancelled
+    }
+
     pub(super) fn fail(&self, why: Message) {
         let mut state = lock(&self.state);
         if state.outcome.is_none() {
@@ -147,6 +175,7 @@ impl Work {
         if state.outcome.is_some() {
             return;
         }
+        state.never_began = ending == Ending::NotBegun;
         let (outcome, why) = ending.into_parts();
         state.has_ended = true;
         state.failure = state.failure.take().or(why);
@@ -176,8 +205,8 @@ impl Work {
         state.problem = problem.map(|problem| (since.unwrap_or_else(now), problem));
     }
 
-    pub(super) fn moved(&self, now: Moment) {
-        lock(&self.state).moved.get_or_insert(now);
+    pub(super) fn asked_to_stop(&self, now: Moment) {
+        lock(&self.state).asked_to_stop.get_or_insert(now);
     }
 
     pub(super) fn set_lag(&self, now: Moment, lag: Duration) {
@@ -217,14 +246,14 @@ impl Work {
         });
     }
 
-    /// Whether the work was asked to stop for a move, and has neither ended nor shown progress for `timeout`. If there is a
+    /// Whether the work was asked to stop, and has neither ended nor shown progress for `timeout`. If there is a
     /// watchdog (`is_watched`) and the work has shown progress since the request, this is false, and the watchdog decides.
-    pub(super) fn blocks_move(&self, now: Moment, timeout: Duration, is_watched: bool) -> bool {
+    pub(super) fn ignores_stop(&self, now: Moment, timeout: Duration, is_watched: bool) -> bool {
         let state = lock(&self.state);
         let progress = self.last_progress();
         let is_silent =
-            |moved: Moment| now.since(moved.max(progress)) >= timeout && !(is_watched && progress > moved);
-        !state.has_ended && state.moved.is_some_and(is_silent)
+            |asked: Moment| now.since(asked.max(progress)) >= timeout && !(is_watched && progress > asked);
+        !state.has_ended && state.asked_to_stop.is_some_and(is_silent)
     }
 
     pub(super) fn report(&self, now: Moment, watchdog: Option<Duration>) -> WorkReport {

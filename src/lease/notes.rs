@@ -23,7 +23,7 @@ use super::{
 };
 use crate::lock::{
     Backend, Clock, InstanceId, LockError, LockService, LockState, Moment, NOTE_LIFE, Phase, StoredNote,
-    StreamName,
+    StreamName, WorkRecord,
 };
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -236,6 +236,18 @@ impl Backend for LeaseLockService {
 
     async fn check_permissions(&self, stream: Option<&StreamName>) -> Result<(), LockError> {
         self.review(stream).await
+    }
+
+    async fn record_with_work(
+        &self,
+        name: &StreamName,
+    ) -> Result<Option<(LockState, WorkRecord)>, LockError> {
+        let stream = self.stream(name);
+        self.record(name).await?;
+        // The watch may have brought a newer version since the read, so take the holder and its work from the same one.
+        let known = stream.known();
+        let state = known.state(self.clock.now(), self.clock.wall(), None);
+        Ok(state.zip(known.lease.as_ref().and_then(Lease::work).cloned()))
     }
 
     /// Sends no request, because the caller has just read the lock.

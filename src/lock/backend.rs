@@ -10,6 +10,7 @@ use super::{
     error::LockError,
     service::{LockService, LockState},
     types::{InstanceId, StreamName},
+    work::WorkRecord,
 };
 
 /// A replica's note expires this long after it was written. Then any replica may take its slot.
@@ -109,10 +110,16 @@ pub(crate) trait Backend: LockService {
         Ok(())
     }
 
+    /// Like [`LockService::record`], with the holder's record of its work. `None` also if the holder reports nothing.
+    async fn record_with_work(
+        &self,
+        stream: &StreamName,
+    ) -> Result<Option<(LockState, WorkRecord)>, LockError>;
+
     /// The lock's record, if its holder has said that only a minimum hold is left.
     async fn minimum_hold(&self, stream: &StreamName) -> Result<Option<LockState>, LockError> {
-        let _ = stream;
-        Ok(None)
+        let record = self.record_with_work(stream).await?;
+        Ok(record.and_then(|(state, work)| work.minimum_hold.then_some(state)))
     }
 }
 

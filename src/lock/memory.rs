@@ -17,6 +17,7 @@ use super::{
     request::{LockRequest, Operation},
     service::{Grant, LockService, LockState},
     types::{FencingToken, InstanceId, StreamName, Ttl},
+    work::WorkRecord,
 };
 use crate::support::{mutex::lock, runtime::paused};
 
@@ -74,6 +75,7 @@ struct Record {
     acquired_at: SystemTime,
     expires: Moment,
     expires_at: Option<SystemTime>,
+    work: Option<WorkRecord>,
 }
 
 impl InMemoryLockService {
@@ -188,6 +190,7 @@ impl Locks {
             acquired_at: clock.wall(),
             expires: clock.now() + ttl.as_duration(),
             expires_at: clock.wall().checked_add(ttl.as_duration()),
+            work: None,
         };
         self.records.insert(stream.clone(), record);
         grant
@@ -207,6 +210,16 @@ impl Record {
         self.process == process && now < self.grant.valid_until
     }
 
+    fn state(&self, now: Moment) -> LockState {
+        LockState {
+            holder: self.holder.clone(),
+            acquired_at: Some(self.acquired_at),
+            expires_at: self.expires_at,
+            token: self.grant.token,
+            expired: now >= self.expires,
+        }
+    }
+
     fn held(&self) -> LockError {
         LockError::Held {
             holder: self.holder.clone(),
@@ -219,19 +232,19 @@ impl Record {
 lock_service!(
     impl LockService for InMemoryLockService {
         async fn lock_request(&self, request: LockRequest<'_>) -> Result<Option<Grant>, LockError> {
-            self.change(|locks| self.answer(locks, &request))
+            self.change(|locks| {
+                let grant = self.answer(locks, &request)?;
+                if let Some(record) = grant.as_ref().and(locks.records.get_mut(request.stream)) {
+                    record.work = WorkRecord::next(record.work.as_ref(), request.report.as_ref());
+                }
+                Ok(grant)
+            })
         }
 
         async fn record(&self, stream: &StreamName) -> Result<Option<LockState>, LockError> {
             let locks = lock(&self.store.locks);
             locks.check()?;
-            Ok(locks.records.get(stream).map(|record| LockState {
-                holder: record.holder.clone(),
-                acquired_at: Some(record.acquired_at),
-                expires_at: record.expires_at,
-                token: record.grant.token,
-                expired: self.store.clock.now() >= record.expires,
-            }))
+            Ok(locks.records.get(stream).map(|record| record.state(self.store.clock.now())))
         }
 
         async fn changed(&self, stream: &StreamName, instance: &InstanceId, held: bool) {
@@ -260,6 +273,16 @@ lock_service!(
 
 #[async_trait]
 impl Backend for InMemoryLockService {
+    async fn record_with_work(
+        &self,
+        stream: &StreamName,
+    ) -> Result<Option<(LockState, WorkRecord)>, LockError> {
+        let (locks, now) = (lock(&self.store.locks), self.store.clock.now());
+        locks.check()?;
+        let record = locks.records.get(stream);
+        Ok(record.and_then(|record| Some((record.state(now), record.work.clone()?))))
+    }
+
     async fn read_notes(&self, max_age: Duration) -> Result<Vec<StoredNote>, LockError> {
         let (locks, now) = (lock(&self.store.locks), self.store.clock.now());
         locks.check()?;

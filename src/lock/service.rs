@@ -149,9 +149,9 @@ pub trait LockService: Send + Sync {
     }
 
     /// The storage in which replicas leave notes for each other. [Spreading, transfers and
-    /// pauses](https://github.com/leasewarden/leasewarden/blob/main/docs/spread.md) need it. If your service wraps another one, forward
-    /// this call, **unless your service renames streams**: this library also reads locks through the result, and would use the original
-    /// names. The default is `None`, and leader election works without notes.
+    /// pauses](https://github.com/leasewarden/leasewarden/blob/main/docs/spread.md) need it, and so does a minimum hold that
+    /// outlasts a crash. If your service wraps another one, forward this call, **unless your service renames streams**: this library
+    /// also reads locks through the result, and would use the original names. The default is `None`, and leader election works without notes.
     fn notes(&self) -> Option<Notes> {
         None
     }

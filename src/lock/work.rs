@@ -3,7 +3,10 @@
 //! A leader attaches a [`WorkReport`] to the requests that it sends anyway. The store merges it into the [`WorkRecord`] that it keeps with
 //! the lock. The record outlives a leadership, because observers miss short ones. It never causes running work to lose its lock.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
 
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -144,6 +147,8 @@ pub(crate) struct WorkReport {
     /// Whether the lock only stays held so that the job does not run again too soon. An outcome alone does not prove that no work runs:
     /// a remote client of `serve` may go on after its connection has broken.
     pub(crate) is_minimum_hold: bool,
+    /// See [`WorkRecord::hold_until`].
+    pub(crate) hold_until: Option<u64>,
 }
 
 /// A store's record of the work, as JSON. Later versions may add fields, which this one drops.
@@ -163,6 +168,9 @@ pub(crate) struct WorkRecord {
     /// How many leaderships have finished their work. This distinguishes a recurring job from a leader that flaps.
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) finished: u32,
+    /// When the last of them finished, in seconds since 1970, by its leader's clock. Only Leases have this.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) finished_at: Option<i64>,
     /// The problem of work that still runs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) problem: Option<Message>,
@@ -177,6 +185,10 @@ pub(crate) struct WorkRecord {
     /// The holder says that no work runs, so a pause may take the lock from it.
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) minimum_hold: bool,
+    /// When the minimum hold of a running job ends, in milliseconds since 1970, by its leader's clock. It is there from the job's first
+    /// write, so that it outlasts a crash. A release voids it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) hold_until: Option<u64>,
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
@@ -280,6 +292,14 @@ impl WorkRecord {
             .watchdog
             .map(|time| time.as_millis().try_into().unwrap_or(u64::MAX));
         self.never_renews = report.never_renews;
+        self.hold_until = report.hold_until;
+    }
+
+    /// The end of the job's hold, if only this record keeps other jobs away at `now`. After the job, the lock itself does that, by the
+    /// store's clock. The record then no longer counts, so that a difference between the replicas' clocks cannot skip the next run.
+    pub(crate) fn hold_on_record(&self, now: SystemTime) -> Option<SystemTime> {
+        let end = SystemTime::UNIX_EPOCH.checked_add(Duration::from_millis(self.hold_until?))?;
+        (!self.minimum_hold && now < end).then_some(end)
     }
 
     /// Deserializes a record inside other JSON. An unreadable record becomes `None`, so that the lock that contains it can still be read.

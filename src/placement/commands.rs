@@ -329,9 +329,10 @@ impl Command {
             (Some(problem), _) => problem.to_string(),
             (None, _) if self.answered.elapsed() > CLEAN_UP => "The store does not answer".to_owned(),
             (None, Some((leader, since))) if since.elapsed() > CLAIM_CHECK + NOTICE * 2 => format!(
-                "{leader} has not handed over. It may still be finishing its work. A job or a plain lock can need a longer timeout. \
-                 Or the leader does not listen, like other tools, programs that call `lead` without a coordinator, and \
-                 those whose Role lists Leases by name or lacks `list` and `watch`"
+                "{leader} has not handed over, and keeps the lock until its work ends. Long work needs a longer timeout. If the work hangs \
+                 or ignores the request, restart the Pod or process {}. Some leaders never get the request: other tools, programs that \
+                 call `lead` without a coordinator, and those whose Role lists Leases by name or lacks `list` and `watch`",
+                replica_name(leader)
             ),
             _ => {
                 "The request was withdrawn early. A hand-over takes a few seconds, so allow a longer timeout"

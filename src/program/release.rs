@@ -2,12 +2,16 @@
 //!
 //! The release applies only to the record that was watched, so it fails if the holder renews the lock after all.
 
-use std::{ops::ControlFlow, sync::Arc, time::Duration};
+use std::{
+    ops::ControlFlow,
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
 
 use tokio::time::{Instant, sleep};
 
 use super::{admin::Admin, observe::Reader};
-use crate::{LockError, LockState, StreamName, Ttl, lease::Abandoned};
+use crate::{LockError, LockState, StreamName, Ttl, lease::Abandoned, stores::StoredLock};
 
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
 
@@ -87,7 +91,11 @@ async fn watch_record(
 ) -> Result<Option<(LockState, Duration)>, LockError> {
     let now = store.now().await?;
     let Some(first) = store.locks()?.lock_state(stream).await? else {
-        return Ok(None);
+        // A job that has crashed keeps other jobs away with the hold in its expired lock.
+        let expired = store.stored(stream).await?.and_then(StoredLock::record_with_work);
+        let job =
+            expired.filter(|(lock, work)| lock.expired && work.hold_on_record(SystemTime::now()).is_some());
+        return Ok(job.map(|(lock, _)| (lock, Duration::ZERO)));
     };
     // Watch for half of the remaining time, because a record does not tell its TTL. By then, at least half of the TTL has passed since the
     // last renewal, and a live leader would have renewed after a third.

@@ -5,7 +5,7 @@
 
 use serde::Serialize;
 
-use crate::lock::{LockRequest, LockState, Message, Operation, Phase, WorkRecord, WorkReport};
+use crate::lock::{LockRequest, LockState, Message, Operation, WorkRecord, WorkReport};
 
 /// A lock with what is known about its work.
 #[derive(Debug, Clone)]
@@ -22,10 +22,10 @@ impl StoredLock {
         (!self.is_released).then_some(self.state)
     }
 
-    /// The answer of [`Backend::minimum_hold`](crate::lock::Backend::minimum_hold).
-    pub(super) fn minimum_hold(self) -> Option<LockState> {
-        let phase = Phase::of(&self.state.holder, self.work.as_ref(), None);
-        self.record().filter(|_| phase.is_flagged_hold())
+    /// The answer of [`Backend::record_with_work`](crate::lock::Backend::record_with_work).
+    pub(crate) fn record_with_work(mut self) -> Option<(LockState, WorkRecord)> {
+        let work = self.work.take();
+        self.record().zip(work)
     }
 
     /// Whether the record of the work counts any failures, of the last leadership or of earlier ones.

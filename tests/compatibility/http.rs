@@ -12,6 +12,8 @@ async fn serve_keeps_its_routes_answers_metrics_and_log() {
         server.gets_ready().await;
         let openapi = server.request("/openapi.json", "").await.json();
         let mut found = facts::schema(&openapi, "/paths");
+        facts::assert_announced("**`serve` waits for a service until it ends**");
+        found.retain(|fact| !fact.ends_with(r#"code/const = "moved""#));
         let requests = [
             ("/healthz", ""),
             ("/readyz", ""),

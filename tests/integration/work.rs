@@ -179,9 +179,10 @@ async fn a_failure_outlasts_a_pause_and_ends_with_a_finished_run() {
         json!({"failures": 1, "failure": message})
     );
     job.release().await;
+    let work = term(&ns).await["work"].take();
     assert_eq!(
-        term(&ns).await["work"],
-        json!({"outcome": "finished", "finished": 1})
+        work,
+        json!({"outcome": "finished", "finished": 1, "finished_at": work["finished_at"]})
     );
 }
 

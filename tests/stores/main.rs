@@ -8,6 +8,8 @@ mod certificates;
 mod commands;
 #[cfg(all(feature = "cli", target_os = "linux"))]
 mod contention;
+#[cfg(all(feature = "cli", target_os = "linux"))]
+mod holds;
 #[cfg(feature = "mongodb")]
 mod mongodb;
 #[cfg(any(feature = "mongodb", feature = "redis"))]

@@ -69,6 +69,11 @@ spec:
       name: Lag
       priority: 1
       type: integer
+    - description: How long ago a run of the job last finished
+      jsonPath: .status.lastFinishedTime
+      name: Finished
+      priority: 1
+      type: date
     - description: Why the stream is in its state
       jsonPath: .status.conditions[?(@.type=="Working")].message
       name: Why
@@ -317,6 +322,13 @@ spec:
                 description: >-
                   The id of the instance that leads. Absent if none does. An id of more than 1024
                   bytes is shortened.
+                nullable: true
+                type: string
+              lastFinishedTime:
+                description: >-
+                  When a run of the job last finished, by the clock of its leader. Failed and
+                  interrupted runs do not count. Absent until the first one.
+                format: date-time
                 nullable: true
                 type: string
               leaseDurationSeconds:

@@ -1,16 +1,22 @@
-//! The part of an [`Instance`] that leaves a minimum hold: the lock stays held after the work, and without this process.
+//! The part of an [`Instance`] that keeps a job from running again too soon.
+//!
+//! While the job runs, its hold is only on record: the lock keeps its TTL, and other jobs stay away even if it expires. After the work, a
+//! last write extends the lock itself to the end of the hold, and says how the work has ended.
 
-use std::time::Duration;
-
-use tokio::{
-    sync::oneshot,
-    time::{sleep, timeout},
+use std::{
+    sync::atomic::Ordering::Relaxed,
+    time::{Duration, SystemTime},
 };
+
+use tokio::time::{sleep, timeout};
 
 use super::Instance;
 use crate::{
-    lock::{Grant, LockError, LockRequest, Moment, NotHeld, Operation, Ttl, WorkReport, send},
-    support::{log::emit, mutex::lock, telemetry::ELECTION},
+    lock::{
+        Grant, LockError, LockRequest, LockState, Moment, NotHeld, Operation, Ttl, WorkReport, backend_of,
+        send,
+    },
+    support::{log::emit, request_log::log_wait, telemetry::ELECTION},
 };
 
 /// The minimum timeout of each request in [`Instance::restore`], so that the reply has time to arrive even with a short TTL.
@@ -33,6 +39,57 @@ pub(super) enum Extension {
 }
 
 impl Instance {
+    /// Fails with [`LockError::Held`] if this call is a job, and the hold of another one is on record. Otherwise, sets the hold that
+    /// the next acquisition puts on record.
+    ///
+    /// This also refuses while the other job's lock is valid, because that may expire before an acquisition arrives.
+    pub(super) async fn admit_job(&self) -> Result<(), LockError> {
+        if self.settings.min_hold.is_zero() {
+            return Ok(());
+        }
+        if let Some((lock, end)) = self.hold_on_record().await? {
+            return Err(LockError::Held {
+                holder: lock.holder,
+                acquired_at: lock.acquired_at,
+                expires_at: lock.expires_at.max(Some(end)),
+            });
+        }
+        let now = self.clock().wall().duration_since(SystemTime::UNIX_EPOCH);
+        let end = now
+            .unwrap_or_default()
+            .saturating_add(self.settings.min_hold.min(Ttl::MAX.as_duration()));
+        self.hold_until
+            .store(end.as_millis().try_into().unwrap_or(u64::MAX), Relaxed);
+        Ok(())
+    }
+
+    /// Waits a while if only a hold on record keeps this job away. No store reports the end of such a hold, or that somebody has
+    /// released it, because the lock itself is free.
+    pub(super) async fn wait_for_hold_on_record(&self) {
+        if !self.settings.min_hold.is_zero()
+            && let Ok(Some((lock, end))) = self.hold_on_record().await
+            && lock.expired
+        {
+            log_wait(
+                &self.stream,
+                "the minimum hold of a job that has lost its lock is not over",
+            );
+            let left = end.duration_since(self.clock().wall()).unwrap_or_default();
+            sleep(left.min(self.ttl() / 3)).await;
+        }
+    }
+
+    /// The lock of another job whose hold is on record, and the end of that hold.
+    async fn hold_on_record(&self) -> Result<Option<(LockState, SystemTime)>, LockError> {
+        let Some(store) = backend_of(&*self.settings.locks) else {
+            return Ok(None);
+        };
+        let record = store.record_with_work(&self.stream).await?;
+        // No work begins without a token. MongoDB has a lock without one after an acquisition that its caller has given up.
+        let other = record.filter(|(lock, _)| lock.holder != self.id.as_str() && lock.token.is_some());
+        Ok(other.and_then(|(lock, work)| Some((lock, work.hold_on_record(self.clock().wall())?))))
+    }
+
     /// Renews the lock a last time, for the rest of the hold. Tries until `valid_until`, when the last grant ends.
     pub(super) async fn extend(&self, hold: &Hold, valid_until: Moment) -> Extension {
         let tries = async {
@@ -55,22 +112,9 @@ impl Instance {
         }
     }
 
-    /// Warns that the job may repeat. Pass the result to [`restore`](Self::restore).
-    pub(super) fn miss_hold(&self) -> oneshot::Sender<()> {
-        let stream = self.stream.clone();
-        emit(move || {
-            tracing::warn!(
-                target: ELECTION, %stream,
-                "the lock of {stream} has expired before its minimum hold was saved, so another replica may run the job again. Trying to take the lock for the rest of the hold"
-            );
-        });
-        let (saved, missed) = oneshot::channel();
-        *lock(&self.shared.missed_hold) = Some(missed);
-        saved
-    }
-
-    /// Acquires the lock for the rest of the hold, as any contender would. Tries until the store answers, or the hold is over.
-    pub(super) async fn restore(&self, hold: &Hold, saved: oneshot::Sender<()>) {
+    /// Acquires the expired lock for the rest of the hold, as any contender would, so that the store learns how the job has ended. Tries
+    /// until the store answers, or the hold is over.
+    pub(super) async fn restore(&self, hold: &Hold) {
         let tries = async {
             let mut failures = 0;
             loop {
@@ -96,12 +140,9 @@ impl Instance {
         };
         let stream = self.stream.clone();
         match answer {
-            Some(Ok(())) => {
-                emit(move || tracing::info!(target: ELECTION, %stream, "saved the minimum hold of {stream}"));
-                let _ = saved.send(());
-            }
+            Some(Ok(())) => {}
             Some(Err(error)) => emit(move || {
-                tracing::warn!(target: ELECTION, %stream, "the job may have run twice: {stream} is now {error}");
+                tracing::warn!(target: ELECTION, %stream, "could not record how the job has ended: {stream} is now {error}");
             }),
             // The hold is over. Release the lock, because an unanswered acquisition may still be applied, and would block the
             // next run.

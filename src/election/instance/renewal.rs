@@ -151,27 +151,27 @@ impl Instance {
         valid_until.filter(|end| clock.now() < *end)
     }
 
-    /// The report for the next renewal. Also warns once if the work blocks a move, and remembers that in `has_warned`.
+    /// The report for the next renewal. Also warns once if the work ignores a request to stop, and remembers that in `has_warned`.
     fn report(&self, work: &Work, has_warned: &mut bool) -> WorkReport {
         let now = self.clock().now();
         let ttl = self.settings.ttl;
         let mut report = work.report(now, self.settings.watchdog);
-        let blocks_move = !self.call.is_finite()
-            && work.blocks_move(now, ttl.as_duration(), self.settings.watchdog.is_some());
-        if blocks_move {
+        let ignores_stop = !self.call.is_finite()
+            && work.ignores_stop(now, ttl.as_duration(), self.settings.watchdog.is_some());
+        if ignores_stop {
             report.has_recovered = false;
             report.problem.get_or_insert_with(|| {
-                Message::new("was asked to stop for a move or a pause, but neither ends nor shows progress")
+                Message::new("was asked to stop, but neither ends nor shows progress")
             });
         }
-        let should_warn = blocks_move && !*has_warned;
-        *has_warned = blocks_move;
+        let should_warn = ignores_stop && !*has_warned;
+        *has_warned = ignores_stop;
         if should_warn {
             let stream = self.stream.clone();
             emit(move || {
                 tracing::warn!(
                     target: ELECTION, %stream,
-                    "{stream} should move or pause, but its work has neither ended nor shown progress for {ttl}. It keeps the lock until the work ends. A watchdog would end it"
+                    "the work for {stream} was asked to stop, but has neither ended nor shown progress for {ttl}. It keeps the lock until the work ends, or a watchdog ends it"
                 );
             });
         }

@@ -29,6 +29,8 @@ use crate::{
 /// In an outage, a job retries for half its minimum hold, and at most this long. Another replica may have run the job
 /// meanwhile, and a retry after the end of its hold would run the job again.
 const JOB_RETRY_MAX: Duration = Duration::from_secs(60);
+/// The store gets at least this long to answer a job, however short its hold is.
+const JOB_RETRY_MIN: Duration = Duration::from_secs(2);
 
 /// Deduplicates a standby's log lines. The key is the holder, or `None` for all errors, because their texts may differ each time.
 type Logged = LastLogged<Option<String>>;
@@ -43,6 +45,9 @@ impl Instance {
         let mut logged = Logged::default();
         let mut has_asked = false;
         let mut store_timeout = self.call.store_timeout;
+        if self.call.wait.is_zero() && !self.settings.min_hold.is_zero() {
+            store_timeout = store_timeout.min((self.settings.min_hold / 2).max(JOB_RETRY_MIN));
+        }
         if self.call.kind == Kind::FiniteLast {
             self.give_head_start().await;
             // The head start counts towards the call's limits.
@@ -100,7 +105,7 @@ impl Instance {
     }
 
     /// Waits for everything in the election that delays an acquisition, in this order: earlier callers in this process, the
-    /// current holder, the head start of other replicas in a shutdown or after a stall, and placement.
+    /// current holder, a job's hold on record, the head start of other replicas in a shutdown or after a stall, and placement.
     async fn wait_before_acquire(&self, waiter: &mut Waiter<'_>, seat: Option<&Seat>, has_asked: bool) {
         waiter
             .wait(
@@ -108,6 +113,9 @@ impl Instance {
                 self.settings.locks.changed(&self.stream, &self.id, false),
             )
             .await;
+        if has_asked {
+            self.wait_for_hold_on_record().await;
+        }
         if self.call.kind == Kind::LeadLast && has_asked {
             self.give_head_start().await;
         }
@@ -174,16 +182,8 @@ impl Instance {
         let tries = async {
             loop {
                 let asked = Instant::now();
-                *may_hold = true;
-                let report = WorkReport {
-                    watchdog: self.settings.watchdog,
-                    ..WorkReport::default()
-                };
-                let request = LockRequest {
-                    may_wait: self.call.kind != Kind::TryLead && retry_until == Moment::NEVER,
-                    ..self.request(Operation::Acquire, report)
-                };
-                let answer = granted(send(&*self.settings.locks, request).await);
+                let may_wait = self.call.kind != Kind::TryLead && retry_until == Moment::NEVER;
+                let answer = self.acquire_once(may_wait, may_hold).await;
                 self.report_request(Operation::Acquire, asked, answer.as_ref().err());
                 last_error.record(answer.as_ref().err(), asked.elapsed());
                 let error = match answer {
@@ -245,6 +245,20 @@ impl Instance {
                 began.elapsed()
             ))
         }))
+    }
+
+    async fn acquire_once(&self, may_wait: bool, may_hold: &mut bool) -> Result<Grant, LockError> {
+        self.admit_job().await?;
+        *may_hold = true;
+        let report = WorkReport {
+            watchdog: self.settings.watchdog,
+            ..WorkReport::default()
+        };
+        let request = LockRequest {
+            may_wait,
+            ..self.request(Operation::Acquire, report)
+        };
+        granted(send(&*self.settings.locks, request).await)
     }
 
     /// Logs why a standby does not lead: once for each holder, and every 30 s for a problem that lasts.

@@ -7,7 +7,6 @@ use super::Leadership;
 use crate::{
     election::{Ending, StopReason},
     lock::{Message, Moment, WorkProblem},
-    support::{log::emit, telemetry::ELECTION},
 };
 
 impl Leadership {
@@ -53,17 +52,10 @@ impl Leadership {
         self.0.work.end(ending);
     }
 
-    /// Warns that a job was stopped. Another replica takes over a stopped service, but a job's run may stay incomplete.
-    pub(crate) fn warn_of_stopped_job(&self) {
-        let stream = self.0.stream.clone();
-        let suffix = if self.0.stop.has(StopReason::Moved) {
-            ". A pause or a transfer leaves no minimum hold, so it may run again"
-        } else {
-            ""
-        };
-        emit(move || {
-            tracing::warn!(target: ELECTION, %stream, "the job {stream} was stopped, so this run may be incomplete{suffix}");
-        });
+    /// Asks the work to stop for a shutdown that waits for it. A service that ignores this shows as `Failing`, as after a move.
+    pub(crate) fn request_shutdown(&self) {
+        self.0.work.asked_to_stop(self.now());
+        self.stop().request(StopReason::Shutdown);
     }
 
     /// Reports how far the work is behind its input, such as the age of the message that it handles. `leasewarden status`, the

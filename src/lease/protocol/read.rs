@@ -12,7 +12,7 @@ use super::{
     time,
     wire::{Lease, Term},
 };
-use crate::lock::{FencingToken, LockError, Ttl, WorkRecord};
+use crate::lock::{FencingToken, LockError, Outcome, Ttl, WorkRecord, pause_reason};
 
 impl Lease {
     /// Checks that the Lease can be a lock.
@@ -104,6 +104,18 @@ impl Lease {
     /// The report of the present or the last holder about its work.
     pub(crate) fn work(&self) -> Option<&WorkRecord> {
         self.term()?.work.as_deref()
+    }
+
+    /// When work last finished, in seconds since 1970.
+    pub(crate) fn finished_at(&self) -> Option<i64> {
+        let (term, work) = (self.term()?, self.work()?);
+        // In the format of 0.1.6, a record has no such time. The write that has reported the outcome tells it.
+        let has_finished = work.outcome == Some(Outcome::Finished) && pause_reason(&term.holder).is_none();
+        work.finished_at.or_else(|| {
+            self.renew_time()
+                .filter(|_| has_finished)
+                .map(time::whole_seconds)
+        })
     }
 
     /// How long a contender must see this Lease unchanged before it may take the lock. If somebody shortened

@@ -62,7 +62,7 @@ pub(crate) fn acquisition(
     body.spec.acquire_time = time::micro_time(wall);
     let transitions = lease.transitions().saturating_add(1);
     body.spec.lease_transitions = Some(transitions.clamp(0, i64::from(i32::MAX)));
-    Ok(with_holder(body, own, grant, first_work(lease, own)))
+    Ok(with_holder(body, own, grant, first_work(lease, wall, own)))
 }
 
 /// Renews the lock. The holder keeps its token, so the write must be confirmed before the `current` grant ends.
@@ -78,7 +78,7 @@ pub(crate) fn renewal(
     let whole_seconds = own.ttl.as_duration() >= Duration::from_secs(3);
     let body = with_new_renew_time(lease, wall, own, if whole_seconds { SECOND } else { MICROSECOND });
     let grant = Grant::new(now, own.ttl, current.token);
-    let mut write = with_holder(body, own, grant, next_work(lease, own));
+    let mut write = with_holder(body, own, grant, next_work(lease, wall, own));
     write.confirm_by = write.confirm_by.min(current.valid_until);
     write
 }
@@ -88,7 +88,7 @@ pub(crate) fn renewal(
 pub(crate) fn release(lease: &Lease, wall: SystemTime, own: &InstanceState) -> Write {
     let mut body = with_new_renew_time(lease, wall, own, MICROSECOND);
     vacate(&mut body);
-    set_term(&mut body, own, true, next_work(lease, own));
+    set_term(&mut body, own, true, next_work(lease, wall, own));
     Write {
         body,
         ttl: own.ttl,
@@ -131,21 +131,33 @@ pub(crate) fn fail_work(release: &mut Lease, why: &str) {
     }
 }
 
-fn first_work(lease: &Lease, own: &InstanceState) -> Option<WorkRecord> {
-    WorkRecord::begin(
+fn first_work(lease: &Lease, wall: SystemTime, own: &InstanceState) -> Option<WorkRecord> {
+    let work = WorkRecord::begin(
         lease.work(),
         lease.holder_who_may_act(),
         own.id.as_str(),
         own.report.as_ref(),
-    )
+    );
+    Some(with_finish_time(work?, lease, wall))
 }
 
-fn next_work(lease: &Lease, own: &InstanceState) -> Option<WorkRecord> {
+fn next_work(lease: &Lease, wall: SystemTime, own: &InstanceState) -> Option<WorkRecord> {
     // Start a new record if the Lease does not name this instance: a release may follow an acquisition that was never applied.
     if lease.holder_who_may_act() != Some(own.id.as_str()) {
-        return first_work(lease, own);
+        return first_work(lease, wall, own);
     }
-    WorkRecord::next(lease.work(), own.report.as_ref())
+    let work = WorkRecord::next(lease.work(), own.report.as_ref());
+    Some(with_finish_time(work?, lease, wall))
+}
+
+/// Notes the time if `work` counts a finished run that `lease` lacks, and otherwise carries the last such time over.
+fn with_finish_time(work: WorkRecord, lease: &Lease, wall: SystemTime) -> WorkRecord {
+    let finished_at = if work.finished > lease.work().map_or(0, |last| last.finished) {
+        Some(time::whole_seconds(wall))
+    } else {
+        lease.finished_at()
+    };
+    WorkRecord { finished_at, ..work }
 }
 
 fn with_holder(mut body: Lease, own: &InstanceState, grant: Grant, work: Option<WorkRecord>) -> Write {

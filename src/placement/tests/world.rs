@@ -21,7 +21,7 @@ use crate::{
         DeploymentMode, LeaderElectionCoordinator, StopReason,
         simulation::{Store, secs},
     },
-    lock::{Backend, Clock, InMemoryLockService, LockRequest, Notes, Operation, StoredNote},
+    lock::{Backend, Clock, InMemoryLockService, LockRequest, Notes, Operation, StoredNote, WorkRecord},
     support::mutex::lock,
 };
 
@@ -130,6 +130,10 @@ impl LockService for Connection {
 
 #[async_trait]
 impl Backend for Connection {
+    async fn record_with_work(&self, _: &StreamName) -> Result<Option<(LockState, WorkRecord)>, LockError> {
+        Ok(None)
+    }
+
     async fn read_notes(&self, max_age: Duration) -> Result<Vec<StoredNote>, LockError> {
         self.check()?;
         let notes = self.world.notes.read_notes(max_age).await;

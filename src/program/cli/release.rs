@@ -4,7 +4,7 @@ use std::{
     error::Error,
     io::{self, IsTerminal, Write},
     ops::ControlFlow,
-    time::Duration,
+    time::{Duration, SystemTime},
 };
 
 use super::store::Store;
@@ -128,9 +128,16 @@ pub(crate) async fn run(args: Args) -> Result<(), Box<dyn Error>> {
             short(release.silence())
         )
     };
-    let question = if stream.phase.is_flagged_hold() && stream.holder() == Some(release.holder()) {
+    let work = stream.work.as_ref();
+    let end_of_job = match stream.holder() {
+        Some(leader) => (stream.phase.is_flagged_hold() && leader == release.holder()).then_some("has ended"),
+        None => work
+            .and_then(|work| work.hold_on_record(SystemTime::now()))
+            .map(|_| "has crashed or lost its lock"),
+    };
+    let question = if let Some(end) = end_of_job {
         note(format!(
-            "the job of {holder} has ended. Without its minimum hold, another replica may run it again"
+            "the job of {holder} {end}. Without its minimum hold, another replica may run it again"
         ));
         "End the minimum hold?".to_owned()
     } else {

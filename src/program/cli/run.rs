@@ -43,7 +43,8 @@ use crate::{
 ///   - If the lock cannot be renewed in time, all its processes get SIGTERM. Those
 ///     that still run after the grace period are killed.
 ///   - The same happens if it shows no progress for the time of --watchdog.
-///   - If the command ends and leaves processes behind, they are stopped too.
+///   - If the command ends and leaves processes behind, they are stopped too. If
+///     that cuts off background work of a successful command, the run has failed.
 ///
 /// The command gets these environment variables:
 ///
@@ -66,6 +67,7 @@ use crate::{
 ///   124       the watchdog ended the command
 ///   126, 127  the command cannot be run, or was not found
 ///   128+n     signal n ended the command, or ended the wait for the lock
+///   143       also if a job was interrupted, although its command exited with 0
 ///   others    the exit code of the command
 ///
 /// Your user or service account needs the permissions get, create, update, list and
@@ -161,6 +163,11 @@ impl Args {
     pub(crate) fn is_job(&self) -> bool {
         self.no_wait || !self.min_hold.is_zero()
     }
+
+    /// Whether an exit with 0 counts as a finished run. With `--restart` alone it does not, or the command would never seem to flap.
+    pub(crate) fn can_finish(&self) -> bool {
+        !self.restart || self.is_job()
+    }
 }
 
 /// `leasewarden run` calls this. Do not call it yourself.
@@ -183,6 +190,10 @@ pub(crate) struct Supervise {
 
     #[arg(long)]
     pub(crate) signal_group: bool,
+
+    /// An exit with 0 counts as a finished run, so the command must not leave work behind.
+    #[arg(long)]
+    pub(crate) can_finish: bool,
 
     /// A standby may lead as soon as `leasewarden run` has died.
     #[arg(long)]

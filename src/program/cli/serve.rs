@@ -49,8 +49,8 @@ use crate::program::{
 /// watch on leases.coordination.k8s.io. If the cluster confirms at the start that the
 /// server may use no Lease, /readyz fails until you grant them.
 ///
-/// After SIGTERM, the server waits up to 20 seconds for services. It waits for jobs
-/// and plain locks until they end, or until it gets a second signal.
+/// After SIGTERM, the server asks its clients to stop, and waits until their work has
+/// ended, or until it gets a second signal.
 ///
 /// Exit codes: 0 after SIGTERM, 1 for a failure, 2 for wrong usage.
 #[derive(Debug, clap::Args)]

@@ -148,7 +148,12 @@ fn observation(lease: &wire::Lease, takeover: Option<Timestamp>) -> Observation 
         ttl: lease.shown_ttl().filter(|_| Foreign::of(lease).is_none()),
         written: lease.metadata.written.and_then(timestamp),
         crash_reason: crash_reason.map(|reason| shorten(&printable(reason), HOLDER_MAX)),
-        work: lease.work().cloned().map(Box::new),
+        work: lease.work().map(|work| {
+            Box::new(WorkRecord {
+                finished_at: lease.finished_at(),
+                ..work.clone()
+            })
+        }),
         previous: None,
     }
 }

@@ -117,6 +117,7 @@ pub(crate) fn recorded_in(
                 ..WorkRecord::default()
             })
         }),
+        last_finished: status.last_finished_time.as_ref().map(|time| time.0),
         is_declared,
         details: Some(Box::new(LeaseDetails {
             namespace: namespace.unwrap_or_default(),
@@ -241,6 +242,7 @@ pub(crate) fn status(
         lease_uid: lease.and_then(ResourceExt::uid),
         lease_resource_version: lease.map(|lease| lease.version.to_string()),
         work: stream.work.as_deref().map(|record| work(record, policy)),
+        last_finished_time: stream.last_finished.map(time),
         history: stream.timeline.past.iter().map(past_leader).collect(),
         conditions: Vec::new(),
     };

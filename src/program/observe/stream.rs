@@ -52,6 +52,8 @@ pub(crate) struct ObservedStream {
     pub(crate) overdue_at: Option<Timestamp>,
     /// The report of the present or the last holder. `None` if it reports nothing, as with other tools.
     pub(crate) work: Option<Box<WorkRecord>>,
+    /// When work last finished. It outlasts a holder that reports nothing, and the deletion of the Lease.
+    pub(crate) last_finished: Option<Timestamp>,
     /// The phase of the present leader, or the reason why there is none.
     pub(crate) phase: Phase,
     /// Whether a person has written a `ChangeStreamLeader` for it, so that it should have a leader.
@@ -152,6 +154,10 @@ impl ObservedStream {
         self.expires_at = seen.expiry.filter(|_| is_held);
         self.overdue_at = seen.overdue_at().filter(|_| is_held);
         self.work.clone_from(&seen.work);
+        let finished_at = seen.work.as_ref().and_then(|work| work.finished_at);
+        self.last_finished = finished_at
+            .and_then(|at| Timestamp::from_second(at).ok())
+            .or(self.last_finished);
         // Clear the problem and the lag. They describe running work, but stay in the record after the leader has died.
         if let Some(work) = self.work.as_mut().filter(|_| !is_held) {
             (work.problem, work.lag_s) = (None, None);

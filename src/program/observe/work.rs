@@ -112,6 +112,10 @@ impl ObservedStream {
                 State::Idle,
                 "The Lease of another tool expired more than an hour ago, so it looks abandoned.",
             ),
+            (Phase::Free(Vacancy::Expired), _) if work.is_some_and(|work| work.hold_until.is_some()) => (
+                State::NoLeader,
+                "The last run did not renew the lock in time. The job runs again only after its minimum hold.",
+            ),
             (Phase::Free(vacancy), _) => vacant(vacancy, outcome, self.is_declared),
             _ if self.is_foreign() => (State::Leading, "An instance of another tool leads."),
             (_, None) => return (State::Leading, leading(work)),

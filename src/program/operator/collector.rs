@@ -145,7 +145,11 @@ impl<'a> Stream<'a> {
             skips,
             recent_skips: skips.filter(|skips| skips.are_recent(now)),
         };
-        (!is_inactive || stream.finished_runs().is_some() || stream.recent_skips.is_some()).then_some(stream)
+        (!is_inactive
+            || status.last_finished_time.is_some()
+            || stream.finished_runs().is_some()
+            || stream.recent_skips.is_some())
+        .then_some(stream)
     }
 
     fn labels(&self) -> [(&'a str, &'a str); 3] {
@@ -281,6 +285,10 @@ impl<'a> StreamEncoder<'a, '_> {
         })?;
         let finished = "How many leaderships have finished their work";
         self.counter("stream_finished_runs", finished, Stream::finished_runs)?;
+        let last = "When a run of the job last finished";
+        self.gauge("stream_last_finished_timestamp_seconds", last, |stream| {
+            Some(stream.status.last_finished_time.as_ref()?.0.as_second())
+        })?;
         let lag = "How far the work is behind its input";
         self.gauge("stream_lag_seconds", lag, Stream::lag)?;
         let skipped = "How many events the failure hook or the dead letters have accepted";

@@ -30,7 +30,7 @@ use tokio::{
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{
-    exit::{LOST, OTHER_FAILURE, STALLED, code_of, is_interrupted, killed_by},
+    exit::{INTERRUPTED, LOST, OTHER_FAILURE, STALLED, code_of, is_interrupted, killed_by},
     label::Label,
     probe::Probe,
     processes,
@@ -48,6 +48,10 @@ use crate::{
     },
     support::log::emit,
 };
+
+/// A server such as nginx drains after SIGQUIT and exits with 0, but a JVM only prints its threads. A command that still runs after this time
+/// has survived the signal. It is twice the time that a Pod gets by default.
+const DRAIN_MAX: Duration = Duration::from_secs(60);
 
 /// Runs the command until it and everything that it started have ended. Returns the exit code, and how it has ended. Why it was
 /// stopped is in [`Leadership::stop`].
@@ -73,6 +77,8 @@ pub(super) async fn run_command(
     let (mut was_overdue, mut is_terminated) = (false, false);
     // Whether an exit code such as 130 may come from the user: by Ctrl-C, or by a SIGHUP that we have passed on.
     let mut may_be_interrupted = terminal::exists();
+    // When the command last got a signal that it may take for a request to stop, or may survive.
+    let mut signalled_at = None;
     // Set once the command has stalled.
     let mut kill_at = None;
     let status = loop {
@@ -98,7 +104,7 @@ pub(super) async fn run_command(
             }
             // Enforce the deadline here too, because the supervisor may be frozen together with the command.
             () = SystemClock.sleep_until(kill_at.unwrap_or(Moment::NEVER)) => break None,
-            () = stop.requested_for(StopReason::Moved), if !is_terminated && !stop.has(StopReason::Shutdown) => {
+            () = stop.requested_for(StopReason::Moved), if !is_terminated => {
                 is_terminated = true;
                 if let Some(pid) = pid {
                     // Ignore errors: the supervisor may just have ended.
@@ -109,7 +115,11 @@ pub(super) async fn run_command(
                 // Do not pass on a SIGTERM if we have already sent one. Many programs abort their work at the second one.
                 let is_repeated = is_terminated && !stop.has(StopReason::Shutdown) && signal.is_one_of(&[Signal::SIGTERM]);
                 may_be_interrupted |= signal.ends_us();
+                if signal.is_quit() || (args.is_job() && signal.ends_us()) {
+                    signalled_at = Some(SystemClock.now());
+                }
                 if signal.requests_stop() {
+                    is_terminated |= signal.is_one_of(&[Signal::SIGTERM]);
                     stop.request(StopReason::Shutdown);
                 }
                 if let Some(pid) = pid.filter(|_| !is_repeated) {
@@ -139,23 +149,27 @@ pub(super) async fn run_command(
     if status.is_none() || (code == LOST && (was_overdue || is_overdue(valid_until))) {
         stop.request(StopReason::Lost);
     }
+    // An exit code can be the only sign of a request to stop. Some programs also answer our SIGTERM with the code for Ctrl-C, so it means
+    // nothing after a move.
+    let is_drained = code == 0 && signalled_at.is_some_and(|at| SystemClock.now().since(at) < DRAIN_MAX);
+    if (is_drained || (may_be_interrupted && is_interrupted(code))) && !stop.has(StopReason::Moved) {
+        stop.request(StopReason::Shutdown);
+    }
     let ending = match stop.reason() {
+        Some(StopReason::Shutdown) if args.is_job() => Ending::of_interrupted_job(stop),
         Some(StopReason::Shutdown | StopReason::Moved) => Ending::Stopped,
         Some(StopReason::Lost) => Ending::lost(),
-        // With --restart alone, the command is no job. If its exits counted as finished runs, it would never seem to flap.
-        _ if code == 0 && args.restart && args.min_hold.is_zero() => Ending::Unknown,
+        _ if code == 0 && !args.can_finish() => Ending::Unknown,
         _ if code == 0 => Ending::Finished,
-        _ if may_be_interrupted && is_interrupted(code) => Ending::Stopped,
         _ => {
             let cause = status.and_then(|status| supervisor.cause(status));
             // Everybody who may read the lock sees this message, so it never quotes the command line or the output.
             Ending::failed(&cause.unwrap_or_else(|| format!("exit code {code}")))
         }
     };
-    // Treat an interrupt as a shutdown, except after a move: some programs answer our SIGTERM with the exit code for Ctrl-C.
-    if may_be_interrupted && is_interrupted(code) && !stop.has(StopReason::Moved) {
-        stop.request(StopReason::Shutdown);
-    }
+    // An interrupted job must not exit with 0, or its caller would take the run for complete.
+    let is_cut_short = code == 0 && args.is_job() && stop.has(StopReason::Shutdown);
+    let code = if is_cut_short { INTERRUPTED } else { code };
     Ok((code, ending))
 }
 
@@ -193,6 +207,7 @@ impl Supervisor {
             .arg(format!("--failure={}", failure.as_raw_fd()))
             .arg(format!("--grace-period={}ms", grace_period.as_millis()))
             .args(args.signal_group.then_some("--signal-group"))
+            .args(args.can_finish().then_some("--can-finish"))
             .args((args.crash_takeover && args.min_hold.is_zero()).then_some("--crash-takeover"))
             .args(args.log.arguments())
             .arg("--")

@@ -13,6 +13,8 @@ pub(super) const LOST: u8 = 76;
 pub(super) const STALLED: u8 = 124;
 pub(super) const CANNOT_RUN: u8 = 126;
 pub(super) const NOT_FOUND: u8 = 127;
+/// As after SIGTERM.
+pub(super) const INTERRUPTED: u8 = 143;
 
 /// The code that a shell reports for a process that this signal has ended.
 pub(super) fn code_of(signal: i32) -> u8 {

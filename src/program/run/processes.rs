@@ -39,6 +39,12 @@ pub(super) struct Process {
 }
 
 impl Process {
+    /// The name of its program. `None` if it has ended.
+    pub(super) fn name(self) -> Option<String> {
+        let name = fs::read(format!("/proc/{}/comm", self.pid)).ok()?;
+        Some(String::from_utf8_lossy(&name).trim_end().to_owned())
+    }
+
     fn parse(pid: i32, stat: &[u8]) -> Option<Self> {
         // The second field is the name, which may have any character.
         let name_end = stat.iter().rposition(|&byte| byte == b')')?;

@@ -58,9 +58,13 @@ impl Received {
         !self.is_ignored && self.is_one_of(&[SIGHUP, SIGINT, SIGQUIT, SIGABRT, SIGTERM])
     }
 
-    /// Whether it asks a running command to end. SIGHUP may only ask it to read its configuration again.
+    /// Whether it asks a running command to end. SIGHUP may only ask it to read its configuration again, and SIGQUIT to print its threads.
     pub(super) fn requests_stop(self) -> bool {
-        self.ends_us() && !self.is_one_of(&[SIGHUP])
+        self.ends_us() && !self.is_one_of(&[SIGHUP, SIGQUIT])
+    }
+
+    pub(super) fn is_quit(self) -> bool {
+        self.ends_us() && self.is_one_of(&[SIGQUIT])
     }
 
     /// Whether the terminal has sent it to the whole job, as for Ctrl-C.

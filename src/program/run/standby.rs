@@ -50,7 +50,7 @@ pub(super) async fn stand_by(
         (Some(Err(error)), None) => error,
         (answer, signal) => {
             if let Some(Ok(leadership)) = answer {
-                leadership.end(Ending::Stopped);
+                leadership.end(Ending::NotBegun);
                 let _ = timeout(EXIT_TIMEOUT, leadership.release()).await;
             }
             return Err(signal.map_or(UNREACHABLE, Received::exit_code));

@@ -4,7 +4,6 @@ use std::{error::Error, process::ExitCode, sync::Arc, time::Duration};
 
 use tokio::{
     join, select,
-    sync::oneshot,
     time::{Instant, sleep, timeout},
 };
 
@@ -43,8 +42,8 @@ use crate::{
 const PAUSE: Duration = Duration::from_secs(2);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
-/// How long the exit waits for a minimum hold to be saved. The wait is limited because our parent process may be waiting for us.
-const HOLD_SAVE_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long the exit waits for a job's outcome to be recorded. The wait is limited because our parent process may be waiting for us.
+const OUTCOME_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) fn run(args: Args) -> ExitCode {
     let code = start(args).unwrap_or_else(|error| {
@@ -189,15 +188,14 @@ async fn take_turns(
             Err(error) => (Err(error), Ending::failed("could not start the command")),
         };
         label.end();
-        if ending == Ending::Stopped && args.is_job() {
-            leadership.warn_of_stopped_job();
-        }
-        // Warn here, because the election would warn only when the lock expires, and we exit before that.
-        if ending == Ending::lost() && !args.min_hold.is_zero() {
+        if args.is_job()
+            && (ending == Ending::lost() || stop.has(StopReason::Shutdown) || stop.has(StopReason::Moved))
+        {
+            // Print this even with `--log off`, so that cron sends mail.
             let stream = args.stream.clone();
             emit(move || {
                 note(format!(
-                    "the job {stream} has lost its lock, so it may be unfinished, or run again"
+                    "the job {stream} was interrupted, so this run may be unfinished"
                 ));
             });
         }
@@ -217,9 +215,8 @@ async fn take_turns(
         select! {
             () = async {
                 let _ = timeout(release_timeout, leadership.release()).await;
-                // Do not wait for the hold if the lock was lost: a command that was cut short may as well run again.
-                if let Some(saved) = elector.take_missed_hold().filter(|_| code != LOST) {
-                    wait_for_hold(args, saved, stop.has(StopReason::Shutdown)).await;
+                if !args.min_hold.is_zero() && code != LOST && !stop.has(StopReason::Shutdown) {
+                    wait_for_outcome(args, elector).await;
                 }
             } => {}
             () = async {
@@ -258,17 +255,15 @@ async fn take_turns(
     }
 }
 
-/// Waits while the election tries to save a minimum hold. A failure is printed even with `--log off`, so that cron sends mail.
-async fn wait_for_hold(args: &Args, saved: oneshot::Receiver<()>, is_shut_down: bool) {
-    let save_timeout = if is_shut_down {
-        Duration::ZERO
-    } else {
-        HOLD_SAVE_TIMEOUT
-    };
-    if !matches!(timeout(save_timeout, saved).await, Ok(Ok(()))) {
+/// Waits while the election still tries to record how a job has ended, which it does after an outage of the store.
+async fn wait_for_outcome(args: &Args, elector: &LeaderElector) {
+    if timeout(OUTCOME_TIMEOUT, elector.shared.releases.in_flight.wait())
+        .await
+        .is_err()
+    {
         flush().await;
         note(format!(
-            "could not save the minimum hold of {}, because the store did not respond in time. The job may run twice",
+            "could not record how the job {} has ended, because the store does not respond. This run will show as failed",
             args.stream
         ));
     }

@@ -1,7 +1,7 @@
 //! The second process of `leasewarden run`. It starts the command, and ends it before the lock expires.
 
 use std::{
-    collections::HashSet,
+    collections::{BTreeSet, HashSet},
     error::Error,
     fs::{self, File},
     io::{self, Write},
@@ -14,7 +14,7 @@ use nix::{
         prctl,
         signal::{Signal, kill},
     },
-    unistd::{Pid, close},
+    unistd::{Pid, close, getsid},
 };
 use rustix::{
     io::Errno,
@@ -60,6 +60,9 @@ pub(crate) fn run(args: &Supervise) -> Result<ExitCode, Box<dyn Error>> {
     })?;
     Ok(ExitCode::from(code))
 }
+
+/// The least time in which background work may end by itself, as the `tee` of a script's log does.
+const BACKGROUND_WAIT_MIN: Duration = Duration::from_secs(1);
 
 /// Sent through the pipe instead of an expiry, to say that the command has stalled.
 pub(super) const STALL: Moment = Moment::from_origin(Duration::ZERO);
@@ -137,6 +140,7 @@ async fn supervise(args: &Supervise, mut signals: Signals) -> Result<u8, Box<dyn
                     command.terminate_orphans();
                 }
             }
+            () = SystemClock.sleep_until(command.terminate_orphans_at()), if !is_ending => command.terminate_orphans(),
             signal = signals.next() => command.pass_on(signal),
             renewed = read(&mut lock), if !is_ending || args.crash_takeover => match renewed {
                 Some(STALL) => kill_at = kill_at.or_else(|| Some(end(args.grace_period, valid_until))),
@@ -150,7 +154,7 @@ async fn supervise(args: &Supervise, mut signals: Signals) -> Result<u8, Box<dyn
             },
             () = SystemClock.sleep_until(stop_at(valid_until, args.grace_period)), if !is_ending => {
                 // A command that has finished by itself keeps its exit code.
-                is_lost = command.ended.is_none() || command.is_stop_requested;
+                is_lost = command.orphans_terminated.is_none() || command.is_stop_requested;
                 kill_at = Some(end(args.grace_period, valid_until));
                 // Print through `emit`, because a write to a full standard error would block.
                 emit(|| note("could not renew the lock in time. Stopping the command"));
@@ -164,6 +168,16 @@ async fn supervise(args: &Supervise, mut signals: Signals) -> Result<u8, Box<dyn
     }
     if is_lost {
         return Ok(LOST);
+    }
+    if !command.left_work.is_empty() {
+        report("left work in the background");
+        let names = Vec::from_iter(&command.left_work);
+        let text = format!(
+            "the command has exited, but its background processes {names:?} still ran, so they were stopped. Wait for them in your \
+             script, as with `wait $!`, or stop them in it"
+        );
+        emit(move || note(text));
+        return Ok(OTHER_FAILURE);
     }
     if let Some(signal) = command.killed_by {
         report(&killed_by(signal));
@@ -181,8 +195,24 @@ struct Supervised<'a> {
     exit_code: u8,
     killed_by: Option<i32>,
     is_stop_requested: bool,
+    has_got_quit: bool,
+    /// When the processes that the command has left behind were first asked to end.
+    orphans_terminated: Option<Moment>,
+    /// The programs that this has cut off in a run that would otherwise count as finished.
+    left_work: BTreeSet<String>,
     /// The processes that already got SIGTERM. Many programs abort their work at the second one.
     terminated: HashSet<Pid>,
+}
+
+/// The names of the programs that may still do a part of the command's work. A daemon, such as ssh-agent, has a session of its own. A `sleep`
+/// is left over when a script kills the subshell of its heartbeat or its timeout.
+fn background_work(left_behind: &[processes::Process]) -> BTreeSet<String> {
+    left_behind
+        .iter()
+        .filter(|process| Ok(process.session) == getsid(None))
+        .filter_map(|process| process.name())
+        .filter(|name| name != "sleep")
+        .collect()
 }
 
 impl<'a> Supervised<'a> {
@@ -199,6 +229,9 @@ impl<'a> Supervised<'a> {
             exit_code: OTHER_FAILURE,
             killed_by: None,
             is_stop_requested: false,
+            has_got_quit: false,
+            orphans_terminated: None,
+            left_work: BTreeSet::new(),
             terminated: HashSet::new(),
         }
     }
@@ -225,8 +258,11 @@ impl<'a> Supervised<'a> {
                 let code = status.exit_status().and_then(|code| u8::try_from(code).ok());
                 self.killed_by = status.terminating_signal();
                 self.exit_code = code.or(self.killed_by.map(code_of)).unwrap_or(OTHER_FAILURE);
-                // A terminal sends Ctrl-C to the command, and not to us.
-                self.is_stop_requested |= self.terminal.is_some() && is_interrupted(self.exit_code);
+                // A terminal sends Ctrl-C to the command, and not to us. SIGQUIT is a request to stop only if it ends the command.
+                self.is_stop_requested |= match self.exit_code {
+                    0 => self.has_got_quit,
+                    code => (self.terminal.is_some() || self.has_got_quit) && is_interrupted(code),
+                };
                 self.ended = Some(SystemClock.now());
             }
         }
@@ -257,7 +293,17 @@ impl<'a> Supervised<'a> {
         if self.ended.is_none() {
             return;
         }
-        for process in processes::descendants() {
+        let (now, left_behind) = (SystemClock.now(), processes::descendants());
+        let has_finished = self.args.can_finish && self.exit_code == 0 && !self.is_stop_requested;
+        if has_finished && self.orphans_terminated.is_none() {
+            let work = background_work(&left_behind);
+            if !work.is_empty() && now < self.terminate_orphans_at() {
+                return;
+            }
+            self.left_work = work;
+        }
+        self.orphans_terminated.get_or_insert(now);
+        for process in left_behind {
             if process.parent == Pid::this() && self.terminated.insert(process.pid) {
                 let _ = kill(process.pid, Signal::SIGTERM);
             }
@@ -265,10 +311,18 @@ impl<'a> Supervised<'a> {
         processes::continue_stopped();
     }
 
+    /// Until when the background work of a successful command may go on.
+    fn terminate_orphans_at(&self) -> Moment {
+        match (self.ended, self.orphans_terminated) {
+            (Some(ended), None) => ended + self.args.grace_period.max(BACKGROUND_WAIT_MIN),
+            _ => Moment::NEVER,
+        }
+    }
+
     /// When to kill the orphans. Never after a requested stop, because they may be the real work, as in `sh -c 'worker; echo end'`.
     fn kill_orphans_at(&self) -> Moment {
-        match self.ended {
-            Some(ended) if !self.is_stop_requested => ended + self.args.grace_period,
+        match self.orphans_terminated {
+            Some(terminated) if !self.is_stop_requested => terminated + self.args.grace_period,
             _ => Moment::NEVER,
         }
     }
@@ -281,6 +335,9 @@ impl<'a> Supervised<'a> {
         if self.ended.is_some() {
             for pid in self.orphans() {
                 signal.send(pid, false);
+                if signal.is_one_of(&[Signal::SIGTERM]) {
+                    self.terminated.insert(pid);
+                }
             }
         } else {
             if self.args.signal_group && signal.is_one_of(&[Signal::SIGTERM]) {
@@ -296,6 +353,7 @@ impl<'a> Supervised<'a> {
             processes::continue_stopped();
         }
         self.is_stop_requested |= signal.requests_stop();
+        self.has_got_quit |= signal.is_quit();
     }
 }
 

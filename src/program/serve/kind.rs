@@ -6,12 +6,12 @@ use super::{json::choice, problem::Problem};
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// Work that runs until it is asked to stop. If it ignores that request, it loses its lock.
+    /// Work that runs until it is asked to stop.
     #[default]
     Service,
-    /// Work that ends by itself and may never check its leadership, so it keeps its lock while it is connected.
+    /// Work that ends by itself, and that the other replicas skip.
     Job,
-    /// Code under a plain lock. It keeps its lock as a job does.
+    /// Code under a plain lock.
     Lock,
     /// A job or a plain lock inside other work of the client. The outer work cannot finish without it, so a shutdown still grants
     /// it.

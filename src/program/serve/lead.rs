@@ -5,7 +5,7 @@ use std::{convert::Infallible, pin::pin, sync::Arc, time::Duration};
 use axum::{
     body::Body,
     extract::State,
-    http::{StatusCode, header::CONTENT_TYPE},
+    http::header::CONTENT_TYPE,
     response::{IntoResponse, Response},
 };
 use futures_util::{FutureExt, stream::unfold};
@@ -27,15 +27,11 @@ use super::{
     shutdown::STEP_TIMEOUT,
     work::{ClientWork, Reports},
 };
-use crate::{
-    Leadership, StreamName,
-    election::{Ending, StopReason},
-    lock::Moment,
-};
+use crate::{Leadership, StreamName, election::Ending, lock::Moment};
 
-/// If a release must wait longer than this, an immediate renewal reports the outcome. The release may never be sent, because the
-/// server can exit after its `DRAIN_TIMEOUT`.
-const MAX_REPORT_DELAY: Duration = Duration::from_secs(15);
+/// A shutdown does not wait for a release that is due later than this. An immediate renewal then reports the outcome, because the release
+/// may never be sent.
+const MAX_RELEASE_DELAY: Duration = Duration::from_secs(15);
 
 /// A line of the response. There is one at least every 5 seconds. If none arrives for longer, the connection is broken.
 #[derive(Debug, Clone, Serialize, JsonSchema)]
@@ -113,9 +109,8 @@ pub(super) async fn lead(
 impl App {
     /// Leads until the client has closed its connection, which also closes `sender`, or until leadership is lost.
     async fn lead(&self, stream: &StreamName, options: Options, asked: Moment, sender: watch::Sender<Line>) {
-        // A shutdown waits for `drain_guard` up to its drain timeout, and for `finite_work_guard` without a timeout.
+        // A shutdown waits for `drain_guard` up to its drain timeout, and for `work_guard` without a timeout.
         let mut drain_guard = Some(self.shutdown.track(options.kind));
-        let abandoned = self.shutdown.abandoned(options.kind);
         let leadership = match self.compete(stream, options, &sender).await {
             Ok(leadership) => leadership,
             Err(problem) => {
@@ -123,10 +118,7 @@ impl App {
                 return;
             }
         };
-        let mut finite_work_guard = options
-            .kind
-            .is_finite()
-            .then(|| self.shutdown.finite_leads.token());
+        let mut work_guard = Some(self.shutdown.working.token());
         let key = (stream.clone(), leadership.instance().to_owned());
         let work = ClientWork::new(leadership.clone(), options);
         self.sessions().insert(key.clone(), Some(work));
@@ -137,19 +129,22 @@ impl App {
         // would wait for up to a TTL, and runs of a frequent job would be skipped.
         let is_done = options.may_be_job() && work.as_ref().is_some_and(ClientWork::has_ended);
         let has_stalled = ending == Some(Ending::Stalled);
-        let missed_stop_deadline = matches!(ending, Some(Ending::Failed(_)));
+        let is_abandoned = matches!(ending, Some(Ending::Failed(_)));
         if let Some(work) = work {
             work.end(ending);
         }
         // Keep the lock until the promised time if the client may still work: a remote client may not have noticed the closed
-        // connection, and a client that has stalled or missed its stop deadline may not be reading the response.
-        if !(self.is_local || is_done) || has_stalled || missed_stop_deadline {
-            if !has_stalled && options.has_reports() && self.now() + MAX_REPORT_DELAY < promised {
-                leadership.report_now();
+        // connection, and a client that has stalled or was abandoned may not be reading the response.
+        if !(self.is_local || is_done) || has_stalled || is_abandoned {
+            if is_abandoned || self.now() + MAX_RELEASE_DELAY < promised {
+                if !has_stalled && options.has_reports() {
+                    let before = leadership.renewed(None).await;
+                    leadership.report_now();
+                    let _ = timeout(STEP_TIMEOUT, leadership.renewed(Some(before))).await;
+                }
+                drop(work_guard.take());
             }
-            // The client has gone, so a shutdown must no longer wait for it without a timeout.
-            drop(finite_work_guard.take());
-            if abandoned.is_cancelled() {
+            if is_abandoned {
                 drop(drain_guard.take());
             }
             self.locks.clock().sleep_until(promised).await;
@@ -157,7 +152,7 @@ impl App {
         let mut release = pin!(leadership.release());
         if timeout(STEP_TIMEOUT, &mut release).await.is_err() {
             // A store that does not answer must not block a shutdown.
-            drop(finite_work_guard);
+            drop(work_guard);
             release.await;
         }
         self.sessions().remove(&key);
@@ -176,20 +171,13 @@ impl App {
     ) -> (Option<Ending>, Moment) {
         let stream = leadership.stream();
         let stop = leadership.stop();
-        let mut stop_deadline = Box::pin(async {
-            stop.requested_for(StopReason::Moved).await;
-            sleep(options.ttl.as_duration()).await;
-        });
         let client_term = ClientTerm {
             token: leadership.token(),
             began: self.now(),
             reports: options.reports,
             is_service: options.kind == Kind::Service,
         };
-        // With a watchdog, a drain may take as long as it shows progress.
-        let has_stop_deadline = options.kind == Kind::Service && options.watchdog.is_none();
         let (_work_guard, asked_to_stop) = self.shutdown.begin_work(options);
-        let abandoned = self.shutdown.abandoned(options.kind);
         let mut asked_to_stop = Box::pin(asked_to_stop.fuse());
         let mut promised = Moment::ORIGIN;
         let ending = loop {
@@ -205,7 +193,7 @@ impl App {
                 now + left,
             );
             if (&mut asked_to_stop).now_or_never().is_some() {
-                stop.request(StopReason::Shutdown);
+                leadership.request_shutdown();
             }
             let term = Term {
                 sent_ms: millis(now.since(asked)),
@@ -225,19 +213,14 @@ impl App {
                     sender.send_replace(Line::Ended(Problem::of(&lost.reason, lost.to_string())));
                     break Some(if lost.is_stall() { Ending::Stalled } else { Ending::Unknown });
                 }
-                () = &mut stop_deadline, if has_stop_deadline => {
-                    let text = format!("{stream} is being moved or paused, and its client did not finish within the TTL");
-                    sender.send_replace(Line::Ended(Problem::new(StatusCode::CONFLICT, Code::Moved, text)));
-                    break Some(Ending::failed("did not stop within a TTL, for a move or a pause"));
-                }
-                () = abandoned.cancelled() => {
+                () = self.shutdown.abandoned.cancelled() => {
                     let text = format!("the server is shutting down, and no longer waits for the work on {stream}");
                     sender.send_replace(Line::Ended(Problem::unavailable(Code::Stopping, text)));
                     break Some(Ending::failed("did not stop before its server"));
                 }
                 // Send each renewal at once, because after an outage the client's last deadline is about to pass.
                 _ = leadership.renewed(Some(seen)) => {}
-                () = &mut asked_to_stop => stop.request(StopReason::Shutdown),
+                () = &mut asked_to_stop => leadership.request_shutdown(),
                 () = stop.requested(), if !stopping => {}
                 () = sleep(options.keepalive_interval()) => {}
             }

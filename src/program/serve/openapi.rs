@@ -60,8 +60,8 @@ impl Headers for Reports {
 
 impl Headers for (Reports, Option<Kind>) {
     fn describe() -> Vec<Value> {
-        let text = "The kind of your work. A job or a plain lock is not spread, and keeps its lock after `stopping` until you close \
-            the connection. `nested` is one of these inside other work, which a stopping server still grants. \
+        let text = "The kind of your work. A job or a plain lock is not spread. \
+            `nested` is one of these inside other work, which a stopping server still grants. \
             Default: `job` if you set wait_ms, and otherwise `service`.";
         let mut headers = Reports::describe();
         headers.push(header(Kind::HEADER, text, &Kind::VALUES));

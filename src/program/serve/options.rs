@@ -35,6 +35,8 @@ pub(super) struct Options {
     pub(super) min_hold: Duration,
     pub(super) reports: Reports,
     pub(super) kind: Kind,
+    /// Whether the other replicas skip this run, so that none of them would complete it.
+    pub(super) is_job: bool,
 }
 
 impl Options {
@@ -44,13 +46,16 @@ impl Options {
         let wait = time("wait_ms", lead.wait_ms.as_ref(), "wait without a limit")?;
         // If the client sends no kind, infer it from the wait. A minimum hold is no hint, because a service can have one too.
         let guess = if wait.is_some() { Kind::Job } else { Kind::Service };
+        let min_hold = min_hold.unwrap_or_default();
         Ok(Self {
             ttl: ttl(lead.ttl_ms)?,
             watchdog: watchdog.map(check_watchdog).transpose()?,
             wait,
-            min_hold: min_hold.unwrap_or_default(),
+            min_hold,
             reports,
             kind: kind.unwrap_or(guess),
+            // The guess alone is not enough, because a service may try only once.
+            is_job: kind == Some(Kind::Job) || (kind.unwrap_or(guess).is_finite() && !min_hold.is_zero()),
         })
     }
 

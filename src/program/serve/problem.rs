@@ -44,8 +44,6 @@ pub(super) enum Code {
     Busy,
     /// The server is shutting down, and grants no new locks.
     Stopping,
-    /// The stream is being moved or paused, and you did not finish in time. Ask to lead again.
-    Moved,
     /// Your work showed no progress for the time of its watchdog. Stop it, and ask to lead again.
     Stalled,
 }

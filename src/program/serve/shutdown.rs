@@ -15,11 +15,12 @@ use tokio_util::{
 use super::{app::App, kind::Kind, options::Options, problem::Problem};
 use crate::{program::targets, support::log::emit};
 
-/// How long a shutdown waits for services, and for clients of `/acquire`. By default, Kubernetes kills a Pod after 30 s.
+/// How long a shutdown refuses services, and waits for pending releases and for clients of `/acquire`, which it cannot ask to stop. By
+/// default, Kubernetes kills a Pod after 30 s.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
 /// The timeout for each other step of a shutdown, such as the release after a job, or the last replies.
 pub(super) const STEP_TIMEOUT: Duration = Duration::from_secs(3);
-/// After this time, a shutdown starts to log the job or plain lock that it waits for.
+/// After this time, a shutdown starts to log the work that it waits for.
 const FIRST_REMINDER: Duration = Duration::from_secs(1);
 
 /// The clients that a shutdown asks to stop together, and then waits for.
@@ -28,23 +29,25 @@ struct Drain {
     requested: CancellationToken,
     /// Tracks each `/lead` request until its lock is released. A drain waits for these for at most [`DRAIN_TIMEOUT`].
     leads: TaskTracker,
-    services_abandoned: CancellationToken,
 }
 
 #[derive(Default)]
 pub(super) struct Shutdown {
     /// The drain that begins with the stop signal.
     first: Drain,
-    /// Set if a job or a plain lock outlasts the first drain. Until that work ends, the server grants locks for services again,
-    /// because a client may have no other server to ask. This drain then stops the holders of those locks.
+    /// Set if work outlasts the first drain. Until that work ends, the server grants locks for services again, because a client may have
+    /// no other server to ask. This drain then stops the holders of those locks.
     second: OnceLock<Drain>,
-    /// Tracks each job and plain lock that has begun. A shutdown waits for these without a timeout.
-    pub(super) finite_leads: TaskTracker,
-    /// Tracks the running jobs and plain locks that began before the signal.
+    /// Tracks all work that has begun. A shutdown waits for it without a timeout.
+    pub(super) working: TaskTracker,
+    /// Tracks the running work that began before the signal.
     early_work: TaskTracker,
     /// Tracks the running jobs that began after the signal. No more begin once `early_work` has ended.
     late_jobs: TaskTracker,
-    finite_abandoned: CancellationToken,
+    /// Tracks the running services of the second drain.
+    late_services: TaskTracker,
+    /// Cancelled by a second signal, after which the server waits for no work.
+    pub(super) abandoned: CancellationToken,
 }
 
 impl Shutdown {
@@ -65,14 +68,6 @@ impl Shutdown {
         self.drain_of(kind).leads.token()
     }
 
-    /// Cancelled when the server no longer waits for work of this kind that begins now.
-    pub(super) fn abandoned(&self, kind: Kind) -> &CancellationToken {
-        match kind {
-            Kind::Service => &self.drain_of(kind).services_abandoned,
-            Kind::Job | Kind::Lock | Kind::Nested => &self.finite_abandoned,
-        }
-    }
-
     /// Completes when the server grants no more locks of this kind.
     pub(super) async fn admission_closed(&self, kind: Kind) {
         match kind {
@@ -81,8 +76,11 @@ impl Shutdown {
             // request from another thread or process as nested. Work that began after the signal never extends the time in which its own
             // kind is granted. Otherwise a steady flow of requests would keep the server from ever stopping.
             Kind::Job => self.early_work.wait().await,
-            Kind::Lock => self.long_work_ended().await,
-            Kind::Nested => self.finite_abandoned.cancelled().await,
+            Kind::Lock => {
+                self.long_work_ended().await;
+                self.late_services.wait().await;
+            }
+            Kind::Nested => self.abandoned.cancelled().await,
         }
     }
 
@@ -119,9 +117,10 @@ impl Shutdown {
             }
         };
         let token = match (options.kind, is_late) {
-            (Kind::Job | Kind::Lock | Kind::Nested, false) => Some(self.early_work.token()),
+            (Kind::Service, _) if self.second.get().is_some() => Some(self.late_services.token()),
+            (_, false) => Some(self.early_work.token()),
             (Kind::Job, true) => Some(self.late_jobs.token()),
-            (Kind::Service, _) | (Kind::Lock | Kind::Nested, true) => None,
+            (_, true) => None,
         };
         (token, asked_to_stop)
     }
@@ -135,7 +134,7 @@ impl App {
             let reminders = async {
                 sleep(FIRST_REMINDER).await;
                 loop {
-                    self.log_finite_work();
+                    self.log_work();
                     sleep(DRAIN_TIMEOUT).await;
                 }
             };
@@ -144,14 +143,14 @@ impl App {
                 () = second_signal => {}
                 () = reminders => {}
             }
-            shutdown.finite_abandoned.cancel();
+            shutdown.abandoned.cancel();
             pending::<()>().await;
         };
         select! {
             () = self.end_all_work() => {}
             () = abandon => {}
         }
-        shutdown.finite_abandoned.cancel();
+        shutdown.abandoned.cancel();
         self.sessions().is_empty() && self.held.now().is_empty()
     }
 
@@ -160,17 +159,18 @@ impl App {
         self.elector.leave(STEP_TIMEOUT).await;
         shutdown.early_work.close();
         shutdown.late_jobs.close();
-        shutdown.finite_leads.close();
+        shutdown.late_services.close();
+        shutdown.working.close();
         self.drain(&shutdown.first).await;
         if shutdown.long_work_ended().now_or_never().is_none() {
             let second = shutdown.second.get_or_init(Drain::default);
             emit(
-                || tracing::info!(target: targets::SERVE, "services can lead again, until the running jobs and plain locks have ended"),
+                || tracing::info!(target: targets::SERVE, "services can lead again, until the work that still runs has ended"),
             );
             shutdown.long_work_ended().await;
             self.drain(second).await;
         }
-        shutdown.finite_leads.wait().await;
+        shutdown.working.wait().await;
     }
 
     async fn drain(&self, drain: &Drain) {
@@ -181,21 +181,18 @@ impl App {
             self.held.all_released().await;
         };
         let _ = timeout(DRAIN_TIMEOUT, released).await;
-        drain.services_abandoned.cancel();
     }
 
-    fn log_finite_work(&self) {
+    fn log_work(&self) {
         let sessions = self.sessions();
-        let mut finite = sessions
-            .iter()
-            .filter(|(_, work)| work.as_ref().is_some_and(|work| work.kind().is_finite()));
-        if let Some(((stream, _), _)) = finite.next() {
+        let mut working = sessions.iter().filter(|(_, work)| work.is_some());
+        if let Some(((stream, _), _)) = working.next() {
             let stream = stream.clone();
-            let others = finite.count();
+            let others = working.count();
             emit(move || {
                 tracing::info!(
                     target: targets::SERVE, %stream, others,
-                    "waiting for the job or plain lock {stream} to end. A second signal ends this wait, but the work may then run twice"
+                    "waiting for the work on {stream} to end. A second signal ends this wait, but the work may then run twice"
                 );
             });
         }

@@ -2,6 +2,7 @@
 
 mod client;
 mod combinations;
+mod jobs;
 mod stopping;
 
 use std::sync::Arc;
@@ -19,7 +20,7 @@ use super::{app::App, guard::Guard, routes::routes, work::Reports};
 use crate::{
     LeaderElector, LockService,
     election::simulation::{Fault, Outage, Store, assert_took, secs, seeded_locks},
-    lock::{InMemoryLockService, Operation},
+    lock::{Backend, InMemoryLockService, Operation},
     program::readiness::Readiness,
 };
 
@@ -133,14 +134,30 @@ fn pause(locks: InMemoryLockService) -> tokio::task::JoinHandle<Instant> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_that_ignores_a_move_keeps_the_lock_for_the_promised_time() {
-    let locks = seeded_locks();
-    let mut client = Server::new(locks.clone()).post("lead", json!({})).await;
-    client.hears("leading").await;
-    let paused = pause(locks);
-    let (end, promised) = client.hears("ended").await;
-    assert!(end["code"] == "moved" && promised > Instant::now());
-    assert!(paused.await.unwrap() >= promised);
+async fn a_service_that_ignores_a_stop_keeps_its_lock_and_reports_a_problem() {
+    for is_shutdown in [false, true] {
+        let locks = seeded_locks();
+        let server = Server::new(locks.clone());
+        let service = server.hold("orders", client::Work::Service).await;
+        let stop = async {
+            if is_shutdown {
+                assert!(server.terminate(0.0).await.1);
+            } else {
+                pause(locks.clone()).await.unwrap();
+            }
+            Instant::now()
+        };
+        let problems = async {
+            for (wait, has_problem) in [(14.0, false), (12.0, true), (600.0, true)] {
+                sleep(secs(wait)).await;
+                let record = locks.record_with_work(&"orders".parse().unwrap()).await;
+                assert_eq!(record.unwrap().unwrap().1.problem.is_some(), has_problem);
+            }
+        };
+        let (run, stopped) = tokio::join!(service.work_until(problems, client::Manner::Ignores), stop);
+        assert_eq!(run.heard, "stopping, finished");
+        assert!((run.ended..run.ended + secs(0.5)).contains(&stopped));
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -13,7 +13,6 @@ use serde::Deserialize;
 use super::{
     app::App,
     json::{Json, StreamPath, choice},
-    kind::Kind,
     options::Options,
     problem::{Code, Problem},
 };
@@ -85,7 +84,7 @@ impl<S: Sync> FromRequestParts<S> for Skipped {
 pub(super) enum WorkOutcome {
     /// It is done, as a job after a successful run.
     Finished,
-    /// It has ended because somebody asked for that.
+    /// It has ended because somebody asked for that. A job that stops for a shutdown of the server counts as failed.
     Stopped,
     /// It has failed.
     Failed,
@@ -130,10 +129,6 @@ impl ClientWork {
         }
     }
 
-    pub(super) fn kind(&self) -> Kind {
-        self.options.kind
-    }
-
     /// Whether the client has sent its outcome.
     pub(super) fn has_ended(&self) -> bool {
         self.ending.is_some()
@@ -142,17 +137,18 @@ impl ClientWork {
     /// Tells the election how the work has ended. The client's own outcome takes precedence over `seen`, the ending that the
     /// server has observed. `seen` is `None` if the client has disconnected without being asked to stop.
     pub(super) fn end(self, seen: Option<Ending>) {
+        let is_announced = self.options.reports != Reports::Nothing;
         let ending = match self.ending.or(seen) {
+            Some(Ending::Stopped) if is_announced && !self.has_begun => Ending::NotBegun,
+            Some(Ending::Stopped) if is_announced && self.options.is_job => {
+                Ending::of_interrupted_job(self.leadership.stop())
+            }
             Some(ending) => ending,
-            None if self.options.reports == Reports::Nothing => Ending::Unknown,
+            None if !is_announced => Ending::Unknown,
             None if self.has_begun => Ending::failed("closed its connection without an outcome"),
+            // The work may have run, and its reports may be lost, so a minimum hold applies.
             None => Ending::Stopped,
         };
-        if ending == Ending::Stopped
-            && (self.options.wait == Some(Duration::ZERO) || !self.options.min_hold.is_zero())
-        {
-            self.leadership.warn_of_stopped_job();
-        }
         // A release without an outcome resets the stream's failure count. This job may have crashed, so report `Stopped`, which
         // keeps the count.
         let is_doubtful =

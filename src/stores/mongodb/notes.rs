@@ -9,7 +9,7 @@ use mongodb::bson::{Document, doc};
 
 use super::{connection::update, service::MongoLockService};
 use crate::{
-    lock::{Backend, LockError, LockService, LockState, NOTE_LIFE, StoredNote, StreamName},
+    lock::{Backend, LockError, LockService, LockState, NOTE_LIFE, StoredNote, StreamName, WorkRecord},
     stores::{StoredLock, millis},
 };
 
@@ -91,7 +91,13 @@ impl Backend for MongoLockService {
         Ok(token.await?.is_some() || self.unreleased(stream).await?.is_some())
     }
 
-    async fn minimum_hold(&self, stream: &StreamName) -> Result<Option<LockState>, LockError> {
-        Ok(self.unreleased(stream).await?.and_then(StoredLock::minimum_hold))
+    async fn record_with_work(
+        &self,
+        stream: &StreamName,
+    ) -> Result<Option<(LockState, WorkRecord)>, LockError> {
+        Ok(self
+            .unreleased(stream)
+            .await?
+            .and_then(StoredLock::record_with_work))
     }
 }

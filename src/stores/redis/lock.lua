@@ -121,7 +121,8 @@ if action ~= 'read' and (not is_held or record.instanceId == instance) then
         redis.call('HSET', own_key, 'instanceId', instance, 'acquiredAt', own.acquiredAt, 'expiresAt', own.expiresAt,
             'caller', caller, 'sent', sent, 'validUntil', valid_until, 'token', own.token)
         pcall(keep_work, last_token, last_holder)
-        forget_a_day_after(now + ttl)
+        -- The hold of a job must stay on record, even if its holder crashes.
+        forget_a_day_after(math.max(now + ttl, tonumber(entry:match('"hold_until\\":(%d+)')) or 0))
         record, is_ours = own, true
     end
 end

@@ -6,7 +6,7 @@ use async_trait::async_trait;
 
 use super::{script::Script, service::RedisLockService};
 use crate::{
-    lock::{Backend, LockError, LockState, NOTE_LIFE, NOTE_MEMORY, StoredNote, StreamName},
+    lock::{Backend, LockError, LockState, NOTE_LIFE, NOTE_MEMORY, StoredNote, StreamName, WorkRecord},
     stores::{StoredLock, millis},
 };
 
@@ -57,7 +57,10 @@ impl Backend for RedisLockService {
         self.has_trace(stream).await
     }
 
-    async fn minimum_hold(&self, stream: &StreamName) -> Result<Option<LockState>, LockError> {
-        Ok(self.stored(stream).await?.and_then(StoredLock::minimum_hold))
+    async fn record_with_work(
+        &self,
+        stream: &StreamName,
+    ) -> Result<Option<(LockState, WorkRecord)>, LockError> {
+        Ok(self.stored(stream).await?.and_then(StoredLock::record_with_work))
     }
 }

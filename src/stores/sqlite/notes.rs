@@ -13,7 +13,7 @@ use super::{
     service::SqliteLockService,
 };
 use crate::{
-    lock::{Backend, LockError, LockState, NOTE_LIFE, StoredNote, StreamName},
+    lock::{Backend, LockError, LockState, NOTE_LIFE, StoredNote, StreamName, WorkRecord},
     stores::{StoredLock, millis},
     support::runtime::runtime,
 };
@@ -102,9 +102,12 @@ impl Backend for SqliteLockService {
         self.queue.call(move |_, table| table.has_stream(&stream)).await
     }
 
-    async fn minimum_hold(&self, stream: &StreamName) -> Result<Option<LockState>, LockError> {
+    async fn record_with_work(
+        &self,
+        stream: &StreamName,
+    ) -> Result<Option<(LockState, WorkRecord)>, LockError> {
         let stream = stream.clone();
         let stored = self.queue.call(move |_, table| table.stored(&stream)).await?;
-        Ok(stored.and_then(StoredLock::minimum_hold))
+        Ok(stored.and_then(StoredLock::record_with_work))
     }
 }

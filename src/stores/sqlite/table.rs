@@ -257,8 +257,14 @@ impl<'a> Table<'a> {
     /// Deletes the locks that expired a day ago. They remain after a crash, a minimum hold or a failure.
     pub(super) fn delete_expired(&self) -> Result<()> {
         // The wall clock may jump, so it only decides among the locks that have expired.
-        let expired = "?1 NOT BETWEEN written AND expires AND expires_at < unixepoch('now', '-1 day') * 1000";
-        self.delete(expired, micros(SystemClock.now()))?;
+        let mut expired =
+            "?1 NOT BETWEEN written AND expires AND expires_at < unixepoch('now', '-1 day') * 1000"
+                .to_owned();
+        if self.has_work_column {
+            // The hold of a job must stay on record, even if its holder has crashed.
+            expired += " AND ifnull(CASE WHEN json_valid(work) THEN work ->> 'hold_until' END, 0) < unixepoch() * 1000";
+        }
+        self.delete(&expired, micros(SystemClock.now()))?;
         self.connection.execute_batch(FORGET_STREAMS)
     }
 

@@ -77,7 +77,11 @@ fn choose(random: &mut Rng, holder: Option<&'static str>, work: Option<&WorkReco
 fn comparable(work: Option<WorkRecord>, holder: Option<&str>) -> Option<WorkRecord> {
     let has_worker = holder.is_some_and(|holder| pause_reason(holder).is_none());
     work.filter(|work| has_worker || work.failures > 0)
-        .map(|work| WorkRecord { finished: 0, ..work })
+        .map(|work| WorkRecord {
+            finished: 0,
+            finished_at: None,
+            ..work
+        })
 }
 
 /// Retries while there is no usable answer, as the election does.

@@ -46,6 +46,9 @@ pub(super) struct Fixture {
 pub(super) struct Expected {
     /// Whether a leader, a minimum hold or a pause keeps others from leading.
     pub(super) is_held: bool,
+    /// Whether the hold of a job that has crashed keeps other jobs from running.
+    #[serde(default)]
+    pub(super) has_hold_on_record: bool,
     pub(super) last_token: i64,
     pub(super) shows: Map<String, Value>,
 }

@@ -144,6 +144,29 @@ async fn a_minimum_hold_is_neither_overdue_nor_too_long_even_without_a_flag() {
     }
 }
 
+#[tokio::test]
+async fn a_lease_alone_tells_when_its_job_last_finished() {
+    let mut count = 0;
+    for fixture in Fixture::all("leases.json").filter(|fixture| fixture.streams.contains_key("job-failed")) {
+        let (store, text) = (Store::kubernetes().await, fixture.text());
+        for lease in load::objects(&text, "Lease") {
+            load::create(store.namespace().unwrap(), &lease).await;
+        }
+        for stored in load::objects(&text, "ChangeStreamLeader") {
+            let shown = output(&mut store.command(&["status", stream_of(&stored), "-ojson"]))
+                .await
+                .json();
+            let time = &stored["status"]["lastFinishedTime"];
+            assert!(
+                time.is_string() && shown["status"]["lastFinishedTime"] == *time,
+                "{shown}"
+            );
+            count += 1;
+        }
+    }
+    assert!(count > 0, "no fixture has that time");
+}
+
 /// The stored Pod is that of a frozen leader of the stream `labelled`, whose lock was released by force.
 #[tokio::test]
 async fn a_successor_removes_the_label_of_each_stored_pod() {

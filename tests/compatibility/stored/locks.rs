@@ -127,6 +127,13 @@ pub(super) fn shown(row: &Value) -> Value {
 
 /// Checks that a held lock keeps a new replica out until somebody frees it, and that this replica then gets a higher token.
 async fn check_next_leader(store: &Store, stream: &str, expected: &Expected) -> Result<(), TimedOut> {
+    if expected.has_hold_on_record {
+        finish(
+            &mut print_token(store, stream, &["--no-wait", "--min-hold=1h"]),
+            75,
+        )
+        .await?;
+    }
     if expected.is_held {
         finish(&mut print_token(store, stream, &["--no-wait"]), 75).await?;
         let holder = expected.shows["holder"].as_str().unwrap();

@@ -31,7 +31,16 @@ async fn kubectl_shows_the_leader() {
     let header: Vec<_> = wide.lines().next().unwrap().split_whitespace().skip(7).collect();
     assert_eq!(
         header,
-        ["LEASE", "TTL", "TRANSITIONS", "TOKEN", "REASON", "LAG", "WHY"],
+        [
+            "LEASE",
+            "TTL",
+            "TRANSITIONS",
+            "TOKEN",
+            "REASON",
+            "LAG",
+            "FINISHED",
+            "WHY"
+        ],
         "{wide}"
     );
     let explained = printed(&stage, &["explain", "csleaders.status.expirationTime"]).await;

@@ -1,6 +1,7 @@
 //! The output of `kubectl get csleaders` and the command line while the work goes well, or while nobody should work.
 
 use futures_util::future::join_all;
+use k8s_openapi::jiff::Timestamp;
 use kube::api::ListParams;
 use leasewarden::crd::{Ended, HELD, WORKING};
 use leasewarden_faultproxy::{Fault, Match};
@@ -267,10 +268,7 @@ mod long {
         }
         _ = stage.shows("Idle", "The last run finished.").await;
 
-        assert_eq!(
-            stage.run(&["--no-wait", "--min-hold=3s"], "true").code().await,
-            Some(0)
-        );
+        assert_eq!(stage.run(&["--min-hold=3s"], "true").code().await, Some(0));
         let has_ended = |status: &ChangeStreamLeaderStatus| {
             status.lease_transitions == Some(4) && status.holder_identity.is_none()
         };
@@ -364,4 +362,44 @@ mod long {
         assert_eq!(waits.code().await, Some(0));
         stage.program("wait orders --for=working").await.success();
     }
+}
+
+#[tokio::test]
+async fn the_time_of_the_last_finished_run_outlasts_later_runs_the_lease_and_the_operator() {
+    let mut stage = Stage::new("last-finished").await;
+    stage.write_object("orders", spec("orders")).await;
+    let before = Timestamp::now().as_second();
+    assert_eq!(stage.run(&[], "true").code().await, Some(0));
+    let finished = stage.says("orders", WORKING, "Idle").await.last_finished_time;
+    let seconds = finished.as_ref().unwrap().0.as_second();
+    assert!((before..=Timestamp::now().as_second()).contains(&seconds));
+    assert!(stage.shows("Idle", "finished").await("FINISHED").ends_with('s'));
+
+    tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+    assert_eq!(stage.run(&[], "exit 3").code().await, Some(3));
+    assert_eq!(
+        stage.says("orders", WORKING, "Failing").await.last_finished_time,
+        finished
+    );
+    stage.kubectl(&["delete", "lease", "orders"]).await.success();
+    assert_eq!(
+        stage
+            .says("orders", HELD, "LeaseNotFound")
+            .await
+            .last_finished_time,
+        finished
+    );
+
+    stage.start(&super::serving::SERVES);
+    let labels = format!(
+        "namespace=\"{}\",name=\"orders\",stream=\"orders\"",
+        stage.ns.name()
+    );
+    let series = format!("leasewarden_stream_last_finished_timestamp_seconds{{{labels}}}");
+    let operator = stage.operator();
+    let shown = eventually("the next operator has the time", async || {
+        operator.metric(&series).await
+    })
+    .await;
+    assert_eq!(shown as i64, seconds);
 }

@@ -12,7 +12,11 @@ async fn each_failed_run_counts_until_one_succeeds() {
     }
     assert!(!place.ns.lease("orders").await.to_string().contains("secret"));
     assert_eq!(place.script(&[], "true").code().await, Some(0));
-    assert_eq!(place.work().await, json!({"outcome": "finished", "finished": 1}));
+    let work = place.work().await;
+    assert_eq!(
+        work,
+        json!({"outcome": "finished", "finished": 1, "finished_at": work["finished_at"]})
+    );
 }
 
 #[tokio::test]
@@ -98,17 +102,52 @@ async fn a_minimum_hold_carries_the_failure_of_its_job() {
 }
 
 #[tokio::test]
-async fn the_log_and_the_history_say_that_a_job_was_stopped() {
+async fn a_job_that_a_shutdown_interrupts_has_failed_even_if_it_exits_with_0() {
     let place = Place::new("run-stopped-job").await;
+    let script = "trap 'exit 0' TERM; (echo > began; exec sleep 600) & wait";
+    let mut run = place.script(&["--no-wait", "--min-hold=10m", "--log=off"], script);
+    place.written("began", 1).await;
+    assert_eq!(run.ends_after(Signal::TERM).await.code(), Some(143));
+    run.logs("the job orders was interrupted").await;
+    assert!(place.ns.is_held("orders").await);
+    let shown = output(&mut place.ns.command(&["status", "-owide"]))
+        .await
+        .success();
+    assert!(
+        shown.contains("Failing") && shown.contains("interrupted by a shutdown"),
+        "{shown}"
+    );
+}
+
+#[tokio::test]
+async fn a_job_that_a_pause_interrupts_has_not_failed() {
+    let place = Place::new("run-paused-job").await;
     let mut run = place.script(&["--no-wait", "--min-hold=10m"], "echo > began; exec sleep 600");
     place.written("began", 1).await;
-    run.ends_after(Signal::TERM).await;
-    run.logs("the job orders was stopped").await;
-    for (line, text) in [
-        (["history", "orders"], "Stopped"),
-        (["status", "-owide"], "run was stopped"),
-    ] {
-        let shown = output(&mut place.ns.command(&line)).await.success();
-        assert!(shown.contains(text), "{shown}");
+    let pause = ["pause", "orders", "--reason=why", "--timeout=10m"];
+    output(&mut place.ns.command(&pause)).await.success();
+    assert_eq!(run.code().await, Some(76));
+    assert_eq!(place.work().await, json!({"outcome": "stopped"}));
+}
+
+#[tokio::test]
+async fn a_script_that_leaves_work_in_the_background_has_not_finished() {
+    let place = Place::new("run-background").await;
+    let upload = "(sleep 600; echo > uploaded) &";
+    let mut run = place.script(&["--no-wait", "--grace-period=1ms", "--log=off"], upload);
+    assert_eq!(run.code().await, Some(71));
+    run.logs(r#"its background processes ["sh"] still ran"#).await;
+    assert_eq!(place.work().await["failure"], "left work in the background");
+
+    // The grace period is longer than a test waits, so these also show that nothing waits for it.
+    let daemon = "setsid sh -c 'echo > daemon; exec sleep 600' > /dev/null 2>&1 & until [ -e daemon ]; do sleep 0.05; done";
+    let heartbeat = "(while :; do sleep 600; done) & sleep 0.5; kill $!";
+    for script in ["(sleep 0.5; echo > uploaded) &", daemon, heartbeat] {
+        assert_eq!(
+            place.script(&["--no-wait", "--ttl=1h"], script).code().await,
+            Some(0)
+        );
+        assert_eq!(place.work().await["outcome"], "finished", "{script}");
     }
+    assert_eq!(place.text("uploaded"), "\n");
 }

@@ -115,3 +115,44 @@ async fn a_command_may_close_its_files_or_stop_itself() {
     assert_eq!(run.code().await, Some(143));
     assert!(place.ns.is_free("orders").await);
 }
+
+#[tokio::test]
+async fn a_sigquit_that_the_command_survives_changes_nothing() {
+    let place = Place::new("run-thread-dump").await;
+    let script = "trap 'echo >> dumps' QUIT; echo $$ >> starts; while :; do sleep 0.05; done";
+    let mut run = place.script(&["--restart"], script);
+    let dump = async |count: usize| {
+        let pid = place.written("starts", count).await.remove(count - 1);
+        run.signal(Signal::QUIT);
+        place.written("dumps", count).await;
+        pid
+    };
+    let crashes = dump(1).await;
+    output(Command::new("sh").args(["-c", "kill -KILL $0", &crashes]))
+        .await
+        .success();
+    dump(2).await;
+    let pause = ["pause", "orders", "--reason=why", "--timeout=10m"];
+    output(&mut place.ns.command(&pause)).await.success();
+    assert!(run.is_running());
+}
+
+#[tokio::test]
+async fn a_clean_exit_soon_after_sigquit_or_sighup_ends_a_service_and_interrupts_a_job() {
+    for (option, signal, code, outcome) in [
+        ("--restart", Signal::QUIT, 0, "stopped"),
+        ("--no-wait", Signal::QUIT, 143, "failed"),
+        ("--no-wait", Signal::HUP, 143, "failed"),
+    ] {
+        let place = Place::new("run-quit").await;
+        let script = "trap 'exit 0' QUIT HUP; echo > began; while :; do sleep 0.05; done";
+        let script = match signal {
+            Signal::QUIT => format!("(sleep 600; :) & {script}"),
+            _ => script.to_owned(),
+        };
+        let mut run = place.script(&[option], &script);
+        place.written("began", 1).await;
+        assert_eq!(run.ends_after(signal).await.code(), Some(code));
+        assert_eq!(place.work().await["outcome"], outcome);
+    }
+}

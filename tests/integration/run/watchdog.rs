@@ -214,7 +214,7 @@ async fn a_command_that_blocks_a_move_is_reported_and_keeps_its_lock() {
             .to_string()
             .contains("neither ends nor shows progress")
     );
-    run.logs("A watchdog would end it").await;
+    run.logs("It keeps the lock until the work ends").await;
     assert!(run.is_running());
 }
 

@@ -196,10 +196,7 @@ async fn a_second_signal_ends_the_server_but_does_not_free_the_lock_of_a_job() {
     let mut caller = ask(&server, json!({"wait_ms": 0})).await;
     caller.hears("leading").await;
     server.process.signal(Signal::TERM);
-    server
-        .process
-        .logs("waiting for the job or plain lock orders")
-        .await;
+    server.process.logs("waiting for the work on orders").await;
     assert!(server.process.ends_after(Signal::INT).await.success());
     assert_eq!(caller.hears("ended").await["code"], "stopping");
     assert!(!ns.is_free("orders").await);

@@ -123,9 +123,10 @@ async fn a_minimum_hold_that_runs_out_is_a_finished_run() {
     let end = json!({"instance": "a", "outcome": "finished", "hold_ms": 6000});
     let ended = Instant::now();
     server.report("end", end).await;
+    let at = work(&ns).await["finished_at"].take();
     assert_eq!(
         work(&ns).await,
-        json!({"outcome": "finished", "finished": 1, "minimum_hold": true})
+        json!({"outcome": "finished", "finished": 1, "finished_at": at, "minimum_hold": true})
     );
     assert_eq!(server.get("/is-leader/orders").await.0, 503);
 
@@ -134,7 +135,7 @@ async fn a_minimum_hold_that_runs_out_is_a_finished_run() {
 
     eventually("the hold runs out", async || acquires("b").await).await;
     assert!(ended.elapsed() >= Duration::from_secs(6));
-    assert_eq!(work(&ns).await, json!({"finished": 1}));
+    assert_eq!(work(&ns).await, json!({"finished": 1, "finished_at": at}));
 
     let end = json!({"instance": "b", "outcome": "failed", "message": "no\ndisk"});
     server.report("end", end).await;

@@ -46,12 +46,10 @@ async fn runs_once<End: FnOnce()>(program: impl Fn(&[&str]) -> Command, silence:
 
     let answer_again = silence();
     fs::write(folder.path().join("end"), "").unwrap();
-    works.logs("another replica may run the job again").await;
-    // By now, the lock has also expired for the store.
-    sleep(Duration::from_secs(4)).await;
+    // Then the lock has expired, also for the store.
+    sleep(Duration::from_secs(18)).await;
     answer_again();
     assert_eq!(works.code().await, Some(0));
-    works.logs("saved the minimum hold").await;
     assert_eq!((job().code().await, runs()), (Some(9), 1));
     let status = output(&mut program(&["status", "-owide"])).await;
     assert!(status.stdout.contains("The last run finished"), "{status}");
@@ -91,7 +89,7 @@ async fn a_job_runs_once_on_redis() {
 }
 
 #[tokio::test]
-async fn on_redis_cron_hears_if_another_replica_was_quicker() {
+async fn on_redis_another_replica_skips_the_job_while_its_hold_is_only_on_record() {
     let (server, folder) = (Redis::start("").await, tempfile::tempdir().unwrap());
     let network = Network::to(server.port).await;
     let job = |port: u16, wait: &str| {
@@ -104,10 +102,10 @@ async fn on_redis_cron_hears_if_another_replica_was_quicker() {
     first.prints("began").await;
     network.cut_off(true);
     fs::write(folder.path().join("end"), "").unwrap();
-    assert_eq!(job(server.port, "--wait=5m").code().await, Some(0));
+    // This outlasts the TTL.
+    assert_eq!(job(server.port, "--wait=20s").code().await, Some(75));
     network.cut_off(false);
     assert_eq!(first.code().await, Some(0));
-    first.logs("The job may run twice").await;
 }
 
 mod mongodb {

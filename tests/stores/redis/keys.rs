@@ -1,5 +1,8 @@
 //! What stays in Redis after a lock, and what the command line makes of it.
 
+use std::time::Duration;
+
+use leasewarden::LeaderElector;
 use leasewarden_harness::{command, leasewarden, output};
 
 use super::{
@@ -77,6 +80,11 @@ async fn forgets_a_stream_after_a_day(server: Redis) {
     send(&server, &format!("HINCRBY {key} token {}", 1000 * DAY)).await;
     release(&locks, "orders", "b").await;
     expires_in(2 * DAY).await;
+
+    // The hold of a weekly job must outlast its crash.
+    let weekly = LeaderElector::new(open(&server.url())).min_hold(4 * Duration::from_secs(DAY as u64));
+    let _job = weekly.try_lead("orders").await.unwrap();
+    expires_in(5 * DAY).await;
 }
 
 #[tokio::test]

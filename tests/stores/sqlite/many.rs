@@ -3,7 +3,7 @@
 use std::{fs, time::Duration};
 
 use futures_util::future::join_all;
-use leasewarden::{LeaderElector, LockService, StreamName, Ttl, stores::SqliteLockService};
+use leasewarden::{LeaderElector, LockError, LockService, StreamName, Ttl, stores::SqliteLockService};
 use tokio::{
     task::JoinSet,
     time::{sleep, timeout},
@@ -40,6 +40,27 @@ async fn names_that_were_locked_once_leave_nothing_behind() {
     assert!(next.try_acquire(&orders(), &a, Ttl::MAX).await.unwrap().token > highest);
     assert_eq!(rows(), 2);
     assert_eq!(fs::read_dir(&folder).unwrap().count(), 1);
+}
+
+#[tokio::test]
+async fn the_hold_of_a_weekly_job_stays_on_record_days_after_its_crash() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("locks.db");
+    let weekly = || {
+        LeaderElector::new(SqliteLockService::open(&file).unwrap()).min_hold(Duration::from_secs(4 * 86_400))
+    };
+    let _job = weekly().ttl(Ttl::MAX).try_lead("report").await.unwrap();
+    let age = "UPDATE locks SET expires_at = acquired_at - 2 * 86400000, expires = written";
+    let connection = rusqlite::Connection::open(&file).unwrap();
+    connection.execute_batch(age).unwrap();
+
+    // The first acquisition of a process deletes the old locks.
+    let next = weekly();
+    let _other = next.try_lead("orders").await.unwrap();
+    assert!(matches!(
+        next.try_lead("report").await,
+        Err(LockError::Held { .. })
+    ));
 }
 
 mod long {

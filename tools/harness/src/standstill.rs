@@ -44,7 +44,12 @@ enum Measurement {
 impl Standstill {
     /// Measures from now until the value is dropped. Call this before you start the process that may time out.
     pub fn watch() -> Self {
-        let ticks = Arc::new(Mutex::new(Ticks::new()));
+        Self::watch_for(STANDSTILL)
+    }
+
+    /// Like [`watch`](Self::watch), if only a standstill of at least this length can cause what the test excuses.
+    pub fn watch_for(length: Duration) -> Self {
+        let ticks = Arc::new(Mutex::new(Ticks::new(length)));
         let weak = Arc::downgrade(&ticks);
         thread::spawn(move || {
             while let Some(ticks) = weak.upgrade() {
@@ -102,7 +107,7 @@ pub async fn resend_after_standstill<T>(
 /// Awaits `future`, and also returns when the last standstill in that time ended.
 async fn last_standstill<T>(future: impl Future<Output = T>) -> (T, Option<Instant>) {
     let mut future = pin!(future);
-    let mut ticks = Ticks::new();
+    let mut ticks = Ticks::new(STANDSTILL);
     loop {
         let result = timeout(TICK, &mut future).await;
         let resumed = ticks.tick();
@@ -115,13 +120,15 @@ async fn last_standstill<T>(future: impl Future<Output = T>) -> (T, Option<Insta
 /// Finds standstills as long gaps between ticks.
 #[derive(Debug)]
 struct Ticks {
+    shortest: Duration,
     last: Instant,
     resumed: Option<Instant>,
 }
 
 impl Ticks {
-    fn new() -> Self {
+    fn new(shortest: Duration) -> Self {
         Self {
+            shortest,
             last: Instant::now(),
             resumed: None,
         }
@@ -130,7 +137,7 @@ impl Ticks {
     /// Returns when the last standstill ended.
     fn tick(&mut self) -> Option<Instant> {
         let now = Instant::now();
-        if now - self.last >= STANDSTILL {
+        if now - self.last >= self.shortest {
             self.resumed = Some(now);
         }
         self.last = now;

@@ -122,7 +122,7 @@ async fn lead_idly(options: Options, stream: String) {
 enum Reply {
     Leading(Grant),
     Stopping(Grant),
-    Ended { code: String },
+    Ended,
 }
 
 #[derive(Deserialize)]
@@ -184,12 +184,8 @@ impl Client {
                         }
                         grant
                     }
-                    Ok(Reply::Ended { code }) => {
+                    Ok(Reply::Ended) => {
                         self.output.log(format_args!("{who} gets {line}"));
-                        if code == "moved" && kind != Kind::Service {
-                            self.output
-                                .add_problem(format!("{who} lost its lock to a move or a pause"));
-                        }
                         break;
                     }
                     // A header, the size of a chunk, or `waiting`.
@@ -227,7 +223,7 @@ impl Client {
         let after_step = || match leadership.stop_requested.get() {
             None => Next::hand_over_if(now() >= end),
             Some(_) if kind == Kind::Service => Next::HandOver,
-            // A service would lose its lock after one TTL. A random end would seldom come that late.
+            // Work must keep its lock for longer than a TTL after the request. A random end would seldom come that late.
             Some(requested) => {
                 has_outlasted = now() >= requested + ttl_ms * 5 / 4 * 1_000_000;
                 Next::hand_over_if(has_outlasted)

@@ -25,6 +25,24 @@ fn applied(write: &Write) -> Known {
 }
 
 #[test]
+fn the_time_of_a_run_that_0_1_6_has_finished_is_carried_on() {
+    let work = json!({"outcome": "finished", "finished": 1});
+    let term = json!({"id": "w", "holder": "old", "transitions": 1, "released": true, "work": work});
+    let spec =
+        json!({"holderIdentity": "", "leaseTransitions": 1, "renewTime": "1970-01-01T00:01:40.500000Z"});
+    let found = lease(&json!({"leasewarden.dev/term": term.to_string()}), &spec);
+    assert_eq!(found.finished_at(), Some(100));
+    let mut own = own("new");
+    own.report = Some(crate::lock::WorkReport::default());
+    assert_eq!(
+        write(&knowing(found), &own, Operation::Acquire)
+            .body
+            .finished_at(),
+        Some(100)
+    );
+}
+
+#[test]
 fn an_acquisition_keeps_the_fields_of_others() {
     let mut found = lease(
         &json!({"team": "payments"}),

@@ -81,6 +81,9 @@ impl Server {
         if first_line["event"] != "leading" {
             return Err(first_line);
         }
+        let progress = Request::post(format!("/v1/streams/{stream}/progress"));
+        self.send(progress, json!({"instance": first_line["instance"]}))
+            .await;
         Ok(Holder {
             server: self.clone(),
             stream: stream.to_owned(),

@@ -31,17 +31,19 @@ type Row = (Event, Manner, &'static str, [Free; 2], &'static str);
 
 #[rustfmt::skip]
 const SERVICE: &[Row] = &[
-    // event         work     the client gets              local       remote       command
-    (Spreading,      Obeys,   "stopping, stopped",         [AtEnd,      AtDeadline], "none"),
-    (Spreading,      Ignores, "stopping, ended: moved",    [AtDeadline, AtDeadline], "none"),
-    (Transfer(50.0), Obeys,   "stopping, stopped",         [AtEnd,      AtDeadline], "succeeds"),
-    (Transfer(50.0), Ignores, "stopping, ended: moved",    [AtDeadline, AtDeadline], "succeeds"),
-    (Pause(50.0),    Obeys,   "stopping, stopped",         [AtEnd,      AtDeadline], "succeeds"),
-    (Pause(50.0),    Ignores, "stopping, ended: moved",    [AtDeadline, AtDeadline], "succeeds"),
-    (Sigterm,        Obeys,   "stopping, stopped",         [AtEnd,      AtDeadline], "succeeds"),
-    (Sigterm,        Ignores, "stopping, ended: stopping", [AtDeadline, AtDeadline], "leaves a lock after 20s"),
-    (Watchdog,       Obeys,   "ended: stalled",            [AtDeadline, AtDeadline], "none"),
-    (Watchdog,       Ignores, "ended: stalled",            [AtDeadline, AtDeadline], "none"),
+    // event         work     the client gets       local       remote       command
+    (Spreading,      Obeys,   "stopping, stopped",  [AtEnd,      AtDeadline], "none"),
+    (Spreading,      Ignores, "stopping, finished", [AtEnd,      AtDeadline], "none"),
+    (Transfer(50.0), Obeys,   "stopping, stopped",  [AtEnd,      AtDeadline], "succeeds"),
+    (Transfer(50.0), Ignores, "stopping, finished", [AtEnd,      AtDeadline], "orders has not moved"),
+    (Transfer(99.0), Ignores, "stopping, finished", [AtEnd,      AtDeadline], "succeeds"),
+    (Pause(50.0),    Obeys,   "stopping, stopped",  [AtEnd,      AtDeadline], "succeeds"),
+    (Pause(50.0),    Ignores, "stopping, finished", [AtEnd,      AtDeadline], "orders is not paused"),
+    (Pause(99.0),    Ignores, "stopping, finished", [AtEnd,      AtDeadline], "succeeds"),
+    (Sigterm,        Obeys,   "stopping, stopped",  [AtEnd,      AtDeadline], "succeeds"),
+    (Sigterm,        Ignores, "stopping, finished", [AtEnd,      AtDeadline], "succeeds"),
+    (Watchdog,       Obeys,   "ended: stalled",     [AtDeadline, AtDeadline], "none"),
+    (Watchdog,       Ignores, "ended: stalled",     [AtDeadline, AtDeadline], "none"),
 ];
 
 #[rustfmt::skip]
@@ -105,6 +107,12 @@ async fn check(work: Work, is_local: bool, &(event, manner, heard, [local, remot
 
     assert_eq!(run.heard, heard, "{cell}");
     assert!(report.starts_with(reported), "{cell}: {report}");
+    let restart = format!("restart the Pod or process {}.", first.app.elector.settings.name);
+    assert_eq!(
+        report.contains(&restart),
+        reported.starts_with("orders"),
+        "{cell}: {report}"
+    );
     let mut free = match if is_local { local } else { remote } {
         AtEnd => run.ended,
         AtDeadline => run.promised,

@@ -17,11 +17,10 @@ async fn a_service_beside_a_job_is_replaced_while_the_server_waits_for_the_job()
         let job = server.hold("report", Work::Job).await;
         let began = Instant::now();
         let takeover = async {
-            let run = service.work(600.0, Ignores).await;
-            assert_eq!(run.heard, "stopping, ended: stopping");
-            assert_took(began, 21.0);
+            let run = service.work(40.0, Ignores).await;
+            assert_eq!(run.heard, "stopping, finished");
             Server::new(store).hold("orders", Work::Service).await;
-            assert_took(run.promised, 0.0);
+            assert_took(if is_local { run.ended } else { run.promised }, 0.0);
         };
         let refusal = async {
             sleep(secs(20.0)).await;
@@ -40,7 +39,7 @@ async fn a_service_without_another_server_leads_again_until_a_long_job_ends() {
     for (is_local, manner, heard) in [
         (true, Obeys, "stopping, stopped"),
         (false, Obeys, "stopping, stopped"),
-        (true, Ignores, "stopping, ended: stopping"),
+        (true, Ignores, "stopping, finished"),
     ] {
         let server = Server::for_clients(Store::new(), is_local);
         let service = server.hold("orders", Work::Service).await;
@@ -59,11 +58,11 @@ async fn a_service_without_another_server_leads_again_until_a_long_job_ends() {
             join!(again, job.work(300.0, Ignores), server.terminate(1.0));
         assert_eq!(job.heard, "stopping, finished");
         assert_eq!(service.heard, heard);
-        let drain = if manner == Obeys { 0 } else { 20 };
+        let drain = if manner == Obeys { 0 } else { 321 };
         assert_eq!((service.ended - job.ended).as_secs(), drain);
         let free = if is_local { service.ended } else { service.promised };
         assert!((free..free + secs(0.5)).contains(&exit));
-        assert_eq!(has_released, manner == Obeys);
+        assert!(has_released);
     }
 }
 
@@ -118,7 +117,7 @@ async fn a_stopping_server_delays_only_jobs_with_a_hold_and_keeps_their_time_lim
         (Work::Nested, 5000, false, 0.0),
         (Work::Lock, 5000, false, 0.0),
         // The reply waits 2 s for the release.
-        (Work::Job, 5000, true, 5.0 + 2.0),
+        (Work::Job, 5000, true, 2.5 + 2.0),
         (Work::Job, 30_000, true, 15.0 + 2.0),
     ] {
         let store = Store::new();
@@ -144,23 +143,25 @@ async fn a_stopping_server_delays_only_jobs_with_a_hold_and_keeps_their_time_lim
 }
 
 #[tokio::test(start_paused = true)]
-async fn after_a_second_signal_a_service_that_leads_again_can_finish() {
+async fn a_service_that_ignores_the_stop_does_not_block_others_whose_last_step_can_take_a_lock() {
     let server = Server::new(Store::new());
-    let job = server.hold("report", Work::Job).await;
+    let slow = server.hold("slow", Work::Service).await;
     let began = Instant::now();
     let again = async {
-        sleep(secs(30.0)).await;
+        sleep(secs(21.1)).await;
+        let last_step = async {
+            sleep_until(began + secs(90.0)).await;
+            server.hold("inner", Work::Lock).await.work(1.0, Obeys).await;
+        };
         server
             .hold("orders", Work::Service)
             .await
-            .work(15.0, Ignores)
+            .work_until(last_step, Ignores)
             .await
     };
-    let stop = server.app.shut_down(sleep(secs(40.0)));
-    let (service, job, has_released) = join!(again, job.work(80.0, Ignores), stop);
-    assert_took(began, 45.0);
-    assert_eq!(service.heard, "stopping, finished");
-    assert!(job.heard == "stopping, ended: stopping" && !has_released);
+    let (service, _, (_, has_released)) = join!(again, slow.work(80.0, Ignores), server.terminate(1.0));
+    assert!(service.heard == "stopping, finished" && has_released);
+    assert_took(began, 91.0);
 }
 
 #[tokio::test(start_paused = true)]
@@ -213,7 +214,7 @@ async fn work_that_is_finishing_gets_its_inner_locks_at_once() {
     for (outer, delay, inners) in [
         (Work::Lock, 40.0, any),
         (Work::Job, 40.0, any),
-        (Work::Service, 2.0, [Work::Nested; 3]),
+        (Work::Service, 40.0, any),
     ] {
         let server = Server::new(Store::new());
         let outer = server.hold("orders", outer).await;
@@ -320,40 +321,42 @@ async fn a_job_that_begins_during_the_stop_is_not_cut_short_but_endless_work_is_
 }
 
 #[tokio::test(start_paused = true)]
-async fn while_only_a_service_finishes_new_work_is_left_to_other_replicas() {
-    let server = Server::new(Store::new());
-    let service = server.hold("orders", Work::Service).await;
-    let due = async {
-        sleep(secs(2.0)).await;
-        for work in [Work::Job, Work::Lock] {
-            assert_eq!(
-                server.ask("late", work, json!({})).await.next().await["code"],
-                "stopping"
-            );
-        }
-    };
-    join!(service.work(5.0, Ignores), due, server.terminate(1.0));
+async fn a_second_signal_ends_the_wait_for_work_but_does_not_free_its_lock() {
+    for (work, signal) in [
+        (Work::Job, 2.0),
+        (Work::Job, 40.0),
+        (Work::Service, 2.0),
+        (Work::Service, 40.0),
+    ] {
+        let store = Store::new();
+        let server = Server::new(store.clone());
+        let holder = server.hold("orders", work).await;
+        let began = Instant::now();
+        let (run, has_released) = join!(
+            holder.work(80.0, Ignores),
+            server.app.shut_down(sleep(secs(signal)))
+        );
+        assert_took(began, signal);
+        assert!(run.heard == "stopping, ended: stopping" && !has_released);
+        Server::new(store).hold("orders", Work::Lock).await;
+        assert!(Instant::now() >= run.promised);
+    }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_second_signal_ends_the_wait_for_a_job_but_neither_frees_its_lock_nor_cuts_off_a_service() {
-    for (signal, exit) in [(2.0, 5.0), (40.0, 40.0)] {
-        let store = Store::new();
-        let server = Server::new(store.clone());
-        let service = server.hold("orders", Work::Service).await;
-        let job = server.hold("report", Work::Job).await;
-        let began = Instant::now();
-        let (service, job, has_released) = join!(
-            service.work(5.0, Ignores),
-            job.work(80.0, Ignores),
-            server.app.shut_down(sleep(secs(signal)))
-        );
-        assert_took(began, exit);
-        assert_eq!(service.heard, "stopping, finished");
-        assert!(job.heard == "stopping, ended: stopping" && !has_released);
-        Server::new(store).hold("report", Work::Lock).await;
-        assert_took(job.promised, 0.0);
-    }
+async fn a_remote_service_that_has_gone_does_not_delay_the_stop_for_its_long_ttl() {
+    let store = Store::new();
+    let server = Server::for_clients(store.clone(), false);
+    let service = server
+        .try_hold("orders", Work::Service, json!({"ttl_ms": 3_600_000}))
+        .await;
+    let began = Instant::now();
+    let (_, (_, has_released)) = join!(service.unwrap().work(60.0, Ignores), server.terminate(1.0));
+    assert!(!has_released && began.elapsed() < secs(81.0));
+    assert_eq!(
+        store.last(Operation::Renew).outcome,
+        Some(crate::lock::Outcome::Finished)
+    );
 }
 
 #[tokio::test(start_paused = true)]

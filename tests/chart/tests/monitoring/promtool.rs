@@ -121,3 +121,24 @@ fn a_stream_that_works_again_after_one_failure_needs_no_attention() {
     output(program("promtool").args(["test", "rules"]).arg(file.path()))
         .unwrap_or_else(|said| panic!("{said}"));
 }
+
+#[test]
+fn the_guides_alert_fires_25_hours_after_the_last_finished_run_also_while_the_operator_restarts() {
+    let guide = include_str!("../../../../docs/scheduled-jobs.md");
+    let alert = guide.lines().find(|line| line.starts_with("time() - ")).unwrap();
+    // The job finishes at 0 h. The operator's Pod ends at 26 h, and the next one begins at 28 h.
+    let series = [("a", "0x26 stale"), ("b", "_x28 0x2")].map(|(pod, values)| {
+        let name =
+            format!("leasewarden_stream_last_finished_timestamp_seconds{{pod={pod:?},stream=\"report\"}}");
+        json!({"series": name, "values": values})
+    });
+    let queries = [24, 25, 26, 27, 30].map(|hours| {
+        let firing = (hours > 25).then(|| json!({"labels": "{stream=\"report\"}", "value": hours * 3600}));
+        json!({"expr": alert, "eval_time": format!("{hours}h"), "exp_samples": Vec::from_iter(firing)})
+    });
+    let file = values_file(
+        &json!({"tests": [{"interval": "1h", "input_series": series, "promql_expr_test": queries}]}),
+    );
+    output(program("promtool").args(["test", "rules"]).arg(file.path()))
+        .unwrap_or_else(|said| panic!("{said}"));
+}

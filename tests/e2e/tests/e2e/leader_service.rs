@@ -143,7 +143,7 @@ fn requests_leave_a_pod_that_still_answers_while_its_sidecar_is_frozen() {
     let (_, service_and_role) = yaml(GUIDE, 0).split_once("\n---").unwrap();
     let (deployment, _) = yaml(SIDECAR, 0).split_once("\n---").unwrap();
     let (head, _) = deployment.split_once("curlimages/").unwrap();
-    let (_, rest) = deployment.split_once("/lead\"]").unwrap();
+    let (_, rest) = deployment.split_once("  done").unwrap();
     let head = head.replace("[serve,", "[serve, --label-leader,");
     // As the first process of its container, the server ignores SIGTERM.
     let deployment =

@@ -84,7 +84,7 @@ fn probe(address: &str, path: &str) -> io::Result<String> {
 #[test]
 fn a_rollout_without_the_role_stops_until_the_grant_and_an_outage_makes_no_pod_unready() {
     let (sidecar, _) = yaml(SIDECAR, 0).split_once("curlimages/").unwrap();
-    let (_, rest) = yaml(SIDECAR, 0).split_once("/lead\"]").unwrap();
+    let (_, rest) = yaml(SIDECAR, 0).split_once("  done").unwrap();
     let shipping = include_str!("../../../../examples/shipping/deployment.yaml");
     let run = yaml(include_str!("../../../../docs/run.md"), 0);
     let apps = [
