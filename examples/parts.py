@@ -3,6 +3,7 @@
 import logging
 import os
 import signal
+import time
 from concurrent.futures import ThreadPoolExecutor
 from threading import Event
 from typing import Any
@@ -38,4 +39,7 @@ shutdown = Event()
 signal.signal(signal.SIGTERM, lambda *_: shutdown.set())
 signal.signal(signal.SIGINT, lambda *_: shutdown.set())
 with ThreadPoolExecutor(parts) as threads:
-    list(threads.map(follow, range(parts)))
+    results = threads.map(follow, range(parts))
+    while not shutdown.is_set():
+        time.sleep(0.5)  # a wait without a limit can miss a signal
+    list(results)  # raises the error of a part

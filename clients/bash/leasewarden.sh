@@ -47,6 +47,8 @@ leasewarden_number() { [[ $2 =~ \"$1\":([0-9]+) ]] && echo "${BASH_REMATCH[1]}";
 # Runs a function in a supervisor process, and delays the script's signals until that has ended.
 leasewarden_supervise() { # function stream command...
     (($# > 2)) || leasewarden_fail "give the name of a stream, and a command" || return
+    # Otherwise a standby would hide the mistake until it leads.
+    type -- "$3" &>/dev/null || leasewarden_fail "cannot find the command ${3@Q}. Check its name, and that it is executable" || return 127
     local - lw_script=$BASHPID lw_supervisor='' lw_signal='' lw_traps lw_status
     trap - URG # until a subshell changes a trap, it lists those of its parent
     lw_traps=$(trap -p TERM INT HUP)
@@ -174,7 +176,7 @@ leasewarden_wait() {
 
 # Runs the command until all its processes have ended.
 leasewarden_work() {
-    local lw_work lw_is_asked='' lw_kill_at='' lw_exit lw_id="<$BASHPID-$lw_now>" lw_progress_at='' lw_sent_at=$lw_now
+    local lw_work lw_is_asked='' lw_kill_at='' lw_exit='' lw_wait_until lw_has_left='' lw_id="<$BASHPID-$lw_now>" lw_progress_at='' lw_sent_at=$lw_now
     # From now on, the server takes a close without an outcome for a crash.
     leasewarden_report progress '' $(((lw_until - lw_now) / 4))
     [ -z "$lw_folder" ] || { lead_progress && printf '' >|"$lw_folder/seen"; }
@@ -190,7 +192,12 @@ leasewarden_work() {
             : "${lw_kill_at:=$((lw_now + (lw_ttl < 20000 ? lw_ttl / 20 : 1000)))}"
         fi
         [ "$lw_event" = leading ] || lw_was_stopped=yes
-        if [ -z "$lw_is_asked" ] && { [ -n "$lw_was_stopped" ] || leasewarden_is_shut_down || ! kill -0 "$lw_work"; }; then
+        if [ -z "$lw_exit" ] && ! kill -0 "$lw_work"; then
+            wait "$lw_work"
+            # The background work of a successful command may be about to end, as the `tee` of its log is.
+            lw_exit=$? lw_wait_until=$((lw_now + 1000))
+        fi
+        if [ -z "$lw_is_asked" ] && { [ -n "$lw_was_stopped" ] || leasewarden_is_shut_down || leasewarden_has_ended; }; then
             lw_is_asked=yes
             leasewarden_signal TERM
         fi
@@ -198,11 +205,23 @@ leasewarden_work() {
     done 2>/dev/null
     # A process may have started while we searched the group.
     leasewarden_signal KILL 2>/dev/null
-    wait "$lw_work" 2>/dev/null
-    lw_exit=$?
+    [ -n "$lw_exit" ] || { wait "$lw_work" 2>/dev/null; lw_exit=$?; }
     leasewarden_report outcome ",\"outcome\":$(leasewarden_outcome)"
     [ -z "$lw_was_stopped" ] || leasewarden_fail "no longer leading ${lw_stream@Q}: $lw_reason" || return 76
+    [ -z "$lw_has_left" ] ||
+        leasewarden_fail "the command has exited, but its background processes still ran, so they were stopped. Wait for them in it" || return 71
     return "$lw_exit"
+}
+
+# Succeeds if the command has exited, and its background work gets no more time.
+leasewarden_has_ended() {
+    [ -n "$lw_exit" ] || return
+    local - lw_left
+    set +f
+    # A daemon has left the group. A `sleep` is left over when a script kills the subshell of its heartbeat or its timeout.
+    lw_left=$(grep -hsE "\) [^Z] [0-9]+ $lw_work " /proc/[0-9]*/stat | grep -vF '(sleep)')
+    [[ $lw_exit = 0 && -n $lw_left ]] || return 0
+    ((lw_now >= lw_wait_until)) && lw_has_left=yes
 }
 
 leasewarden_outcome() {
@@ -210,6 +229,8 @@ leasewarden_outcome() {
         echo '"failed","message":"lost the lock"'
     elif [ -n "$lw_was_stopped" ] || leasewarden_is_shut_down; then
         echo '"stopped"'
+    elif [ -n "$lw_has_left" ]; then
+        echo '"failed","message":"left work in the background"'
     elif ((lw_exit == 0)); then
         echo '"finished"'
     else
@@ -353,6 +374,10 @@ leasewarden_settings() {
 
 leasewarden_check_ttl() {
     [[ $1 =~ ^(0|[1-9][0-9]*)$ ]] || leasewarden_fail "the TTL must be a number of milliseconds, but is ${1@Q}" || return
+    [ "$1" != 0 ] || leasewarden_fail "the TTL must be more than zero" || return
+    # The lock would be lost before a command can do much.
+    ((${#1} > 3 || $1 >= 500)) ||
+        leasewarden_fail "the TTL is in milliseconds, and must be at least 500, but is $1. Did you mean ${1}000?" || return
     leasewarden_check_unit TTL "$1"
 }
 

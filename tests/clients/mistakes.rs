@@ -20,7 +20,8 @@ lead("d", wait=False).__enter__()                                    => throws: 
 lead("d", wait=-1).__enter__()                                       => throws: wait must be finite
 lead("d", min_hold=float("nan")).__enter__()                         => throws: min_hold must be finite
 lead("d", ttl_ms=15000).__enter__()                                  => 'ttl_ms'
-bool(lead("d"))                                                      => the call needs `with`
+lead("d") is None                                                    => the call needs `with`
+bool(lead("d"))                                                      => throws: `if` does not take a lock
 run_job("d", plain)                                                  => 'min_hold'
 run_job(plain, "d", min_hold=0)                                      => throws: stream must be a string
 run_job("d", None, min_hold=0)                                       => throws: work must be a function
@@ -28,10 +29,11 @@ run_job("d", lambda: 1, min_hold=0)                                  => throws: 
 run_job("d", generator, min_hold=0)                                  => throws: work must not be a generator
 run_job("a", coroutine, min_hold=0)                                  => throws: work is an async function
 run_job("e", lambda l: coroutine(l), ttl=600, min_hold=0)            => throws: work is an async function
-run_job("h", lambda l: generator(l), ttl=600, min_hold=0)            => warning: the lock 'h' does not cover the generator
-run_job("i", lambda l: Future(), ttl=600, min_hold=0)                => warning: the lock 'i' does not cover the future
+run_job("h", lambda l: generator(l), ttl=600, min_hold=0)            => throws: the function of the lock 'h' has returned a generator
+run_job("i", lambda l: map(plain, [l]), ttl=600, min_hold=0)         => throws: the function of the lock 'i' has returned a lazy iterator
+lead_until_shutdown("l", lambda l: generator(l), 600, restart=True, shutdown=stop) => throws: the function of the lock 'l'
 lead("j", 600)(plain)(None)                                          =>
-lock("k", 600)(Future)()                                             => warning: the lock 'k' does not cover the future
+lock("k", 600)(lambda: (row for row in [1]))()                       => warning: the function of the lock 'k' has returned a generator
 lead("d")(coroutine)                                                 => throws: `leasewarden.lead` is not for async code
 lead("d")(generator)                                                 => throws: a lock cannot decorate a generator
 lead("d").is_valid()                                                 => Use `with lead(...) as leadership`
@@ -53,9 +55,9 @@ enter(aio.lead_in_background("a", plain))                            => throws: 
 stop.set() or aio.lead_until_shutdown("a", plain, shutdown=stop)     => throws: work (plain) is not an async function
 bool(aio.lead_in_background("a", coroutine))                         => the call needs `async with`
 aio.run_job("b", lambda l: plain(l), ttl=600, min_hold=0)            => throws: work is not an async function
-aio.run_job("d", lambda l: returns(Future()), ttl=600, min_hold=0)   => warning: the lock 'd' does not cover the future
+aio.run_job("d", lambda l: returns(coroutine(l)), ttl=600, min_hold=0) => throws: the function of the lock 'd' has returned a coroutine
 aio.lead("e", 600)(coroutine)(None)                                  =>
-aio.lead("g", 600)(returns)(generator(None))                         => warning: the lock 'g' does not cover the generator
+aio.lead("g", 600)(returns)(generator(None))                         => throws: the function of the lock 'g' has returned a generator
 aio.lead("e")(plain)                                                 => throws: `aio.lead` needs `async with`, or an async function
 aio.lead("e")(generator)                                             => throws: a lock cannot decorate a generator
 aio.lead_until_shutdown("a", None, shutdown=stop)                    => error: cannot lead 'a': work must be a function
@@ -66,14 +68,17 @@ cancels_work_that_raises(KeyError())                                 => during t
 
 const NODE: &str = r#"
 runJob("a", plain, { ttlMs: 600000, minHoldMs: 3600000 })            =>
-runJob("a", plain, { ttlMs: 600000, minHoldMs: 30 })                 => warning: minHoldMs is in milliseconds, and is only 30
+runJob("a", plain, { ttlMs: 600000, minHoldMs: 30 })                 => throws: minHoldMs must be at least 500 milliseconds, but is 30
 lead("a", { ttlMs: 600000, waitMs: 5 })                              => warning: waitMs is in milliseconds
-lead("a", { ttlMs: 15, waitMs: 0 })                                  => warning: ttlMs is in milliseconds, and is only 15. Did you mean ttlMs: 15000?
+lead("a", { ttlMs: 15, waitMs: 0 })                                  => throws: ttlMs must be at least 500 milliseconds, but is 15. Did you mean ttlMs: 15000?
+lead("a", { ttlMs: 600, waitMs: 0 })                                 => warning: ttlMs is in milliseconds, and is only 600
+withLock("a", plain, 30)                                             => throws: the options of withLock must be an object
+leadOnce("a", plain, { minHold: 30000 })                             => throws: leadOnce has no option "minHold"
 lead("a", { ttlMs: "15s" })                                          => throws: ttlMs must be a number of milliseconds
 lead("a", { waitMs: false })                                         => throws: waitMs must be a number of milliseconds
 lead("a", { signal: new AbortController() })                         => throws: signal must be an AbortSignal
 leadOnce("b", plain, { ttl: 15, ttlMs: 600000 })                     => throws: leadOnce has no option "ttl"
-leadOnce("c", plain, new AbortController().signal)                   => warning: leadOnce ignores this argument
+leadOnce("c", plain, new AbortController().signal)                   => throws: the options of leadOnce must be an object, such as { signal }
 leadUntilShutdown("a", plain, { waitMs: 0, signal: AbortSignal.abort() }) => throws: leadUntilShutdown has no option "waitMs"
 leadUntilShutdown("a", plain, { restart: "false" })                  => throws: restart must be true or false
 leadUntilShutdown(7, plain, { restart: true })                       => throws: the stream's name must be a string
@@ -81,9 +86,10 @@ runJob("a", plain, { minHold: 30000 })                               => throws: 
 runJob("a", plain)                                                   => throws: runJob needs the option minHoldMs
 runJob("a", (async () => {})(), { minHoldMs: 0 })                    => throws: work must be a function
 runJob("a", async function* () {}, { minHoldMs: 0 })                 => throws: work must not be a generator
-runJob("e", () => (function* () {})(), { ttlMs: 600000, minHoldMs: 0 }) => warning: the lock "e" does not cover the generator
-leadOnce("f", () => (async function* () {})(), { ttlMs: 600000 })    => warning: the lock "f" does not cover the generator
-withLock("g", () => [1].map(async () => {}), { ttlMs: 600000 })      => warning: the lock "g" does not wait for the array of promises
+runJob("e", () => (function* () {})(), { ttlMs: 600000, minHoldMs: 0 }) => throws: the lock "e" cannot cover the generator
+leadOnce("f", () => (async function* () {})(), { ttlMs: 600000 })    => throws: the lock "f" cannot cover the generator
+withLock("g", () => [1].map(async () => {}), { ttlMs: 600000 })      =>
+leadUntilShutdown("j", () => (function* () {})(), { ttlMs: 600000, restart: true }) => throws: the lock "j" cannot cover the generator
 leadOnce("h", () => Promise.all([1].map(async () => {})), { ttlMs: 600000 }) =>
 withLock("i", (held) => held.fail("no"), { ttlMs: 600000 })          => throws: the lock "i" was released after a failure
 leadOnce("d", () => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 16000)) => warning: no longer leading "d"
@@ -95,8 +101,8 @@ lead("a", async () => {})                                            => Did you 
 const JAVA: &str = r#"
 right                          =>
 ttl in the wrong unit          => warning: the ttl is PT4H10M
-short ttl                      => warning: ttl is only 15 ms
-short hold                     => warning: minHold is only 30 ms
+short ttl                      => throws: ttl must be at least 500 ms, but is 15 ms
+short hold                     => throws: minHold must be at least 500 ms, but is 30 ms
 negative wait                  => throws: waitAtMost must not be negative
 no ttl                         => throws: ttl
 no work                        => throws: work
@@ -104,11 +110,13 @@ no hold                        => throws: runJob needs minHold
 a job that restarts            => throws: restart is only for leadUntilShutdown
 a loop that gives up           => throws: leadUntilShutdown waits without a limit
 async work                     => warning: the work of "c" has returned while this process leads
-a future as the result         => warning: the lock "g" does not cover the future
-a Stream as the result         => warning: the lock "h" does not cover the Stream
+a future as the result         =>
+a Stream as the result         => warning: the lock "h" cannot cover the Stream
+a Stream with a step as the result => throws: the lock "i" cannot cover the Stream
 a wrapped interrupt            => throws: interrupted
 an interrupt that the work handles =>
-lockAtLeastFor without a unit  => warning: lockAtLeastFor of "d" is only 30 ms
+lockAtLeastFor without a unit  => throws: lockAtLeastFor of "d" must be at least 100 ms, but is 30 ms
+lockAtMostFor without a unit   => throws: lockAtMostFor of "d" must be at least 500 ms, but is 30 ms
 "#;
 
 pub(crate) async fn each_wrong_argument_is_named(client: Client) {

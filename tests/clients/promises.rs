@@ -55,8 +55,8 @@ async fn java_with_little_memory() {
     let folder = installed("java", None);
     let class_path = ["leasewarden.jar", "libraries/*", "adapters"].map(|part| folder.join(part));
     let log = keeps_all(java(&class_path, "Promises").env("JAVA_TOOL_OPTIONS", "-Xmx32m")).await;
-    // The JVM's shutdown ends this job, and also closes the handlers of its logging.
-    assert!(log.contains(r#"the job "last" was stopped"#), "{log}");
+    // This lock is lost after the JVM's shutdown has closed the handlers of its logging.
+    assert!(log.contains(r#"no longer leading "last""#), "{log}");
 }
 
 #[tokio::test]

@@ -62,7 +62,10 @@ impl Server {
     pub(crate) async fn work(&self, stream: &str) -> Value {
         let lease = self.namespace().lease(stream).await;
         let term = lease["metadata"]["annotations"]["leasewarden.dev/term"].as_str();
-        serde_json::from_str::<Value>(term.unwrap()).unwrap()["work"].take()
+        let mut work = serde_json::from_str::<Value>(term.unwrap()).unwrap()["work"].take();
+        // The time differs in each run.
+        work.as_object_mut().and_then(|work| work.remove("finished_at"));
+        work
     }
 
     pub(crate) fn namespace(&self) -> &Namespace {

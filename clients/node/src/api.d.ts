@@ -6,7 +6,7 @@ export interface ServerOptions {
 }
 
 export interface LockOptions extends ServerOptions {
-  /** How long the lock stays held without a renewal. Default: 15000. */
+  /** How long the lock stays held without a renewal. At least 500. Default: 15000. */
   ttlMs?: number;
 }
 
@@ -15,7 +15,7 @@ export interface LeadOptions extends LockOptions {
   signal?: AbortSignal;
   /** The leadership is lost if the work has not called `progress` for this long. Default: no watchdog. */
   watchdogMs?: number;
-  /** The lock stays held for at least this long, even if the work ends sooner. Default: 0. */
+  /** The lock stays held for at least this long, even if the work ends sooner. Either 0, the default, or at least 500. */
   minHoldMs?: number;
 }
 
@@ -62,7 +62,7 @@ export interface Grant {
 /** Why a request failed. */
 export class LockError extends Error {
   constructor(problem: { detail: string; code: string; status: number });
-  /** "held", "not-held", "expired", "unknown" or another one. */
+  /** "held", "not-held", "expired", "interrupted", "unknown" or another one. */
   code: string;
   status: number;
 }
@@ -73,7 +73,11 @@ export class LockError extends Error {
  */
 export function lead(stream: string, options?: LeadOnceOptions): Promise<Leadership>;
 
-/** Waits until this process leads, awaits `work`, and releases the lock. An error of `work` is reported as a failure, with its type only. */
+/**
+ * Waits until this process leads, awaits `work`, and releases the lock. An error of `work` is reported as a failure, with its type only.
+ * In each call that takes work, an array of promises as the result keeps the lock until all have settled, or the lock is lost. The first
+ * rejection asks the others to stop, and becomes the work's error. A generator as the result is a `TypeError`.
+ */
 export function leadOnce<T>(stream: string, work: (leadership: Leadership) => Promise<T> | T, options?: LeadOnceOptions): Promise<T>;
 
 /**
@@ -91,14 +95,15 @@ export function withLock<T>(
 /**
  * Awaits `work` unless another replica runs this job, or has begun it within `minHoldMs`. Returns whether it ran. Call this from the
  * scheduler of each replica. An error of `work` is reported as a failure, and thrown. If the server cannot tell, this throws a `LockError`.
- * If the job is stopped or loses its lock, this emits a warning, and still returns true.
- * As in `withLock`, the server's request to stop counts only if the work can have seen it.
+ * Its code is "interrupted" if the job has lost its lock, or has seen a request to stop: `isValid()` has returned false, the work uses
+ * `stopping` at all, or an abort has ended it. A job that returns without having seen the request has finished, also after a shutdown.
  */
 export function runJob(stream: string, work: (leadership: Leadership) => unknown, options: JobOptions): Promise<boolean>;
 
 /**
  * Like `leadOnce`, again and again. Ends when `signal` is aborted, or without `restart` when `work` throws.
- * An abort by `stopping` or `lost` is no error. With `restart`, the promise is rejected only for wrong arguments.
+ * An abort by `stopping` or `lost` is no error. With `restart`, the promise is rejected only for a mistake in your program.
+ * Without `minHoldMs`, it is a mistake if the first turn returns within a second, and has never asked whether it still leads.
  */
 export function leadUntilShutdown(
   stream: string,

@@ -7,7 +7,7 @@
 /** @import { Options } from "./options.js" */
 /** @import { Kind } from "./server.js" */
 const { Leadership } = require("./leadership.js");
-const { isServiceFinishing, noteService } = require("./nesting.js");
+const { isNested } = require("./nesting.js");
 const { checkOptions } = require("./options.js");
 const { Reports } = require("./reports.js");
 const { LockError, Server } = require("./server.js");
@@ -16,6 +16,10 @@ const { onAbort, pause } = require("./signals.js");
 const RETRY_PAUSE_MS = 1000;
 // The server sends a line at least every 5 s. After this time without one, a standby connects again.
 const SILENCE_MS = 15000;
+// A job waits at least this long for the first line, however short its minimum hold is.
+const SHORTEST_SILENCE_MS = 2000;
+// After a shutdown, a job still reads a grant that is on its way. It must hand that back, or its minimum hold would skip the run.
+const LAST_LINE_MS = 1000;
 // A lock that was lost before we read of it, or a server that is away, perhaps behind a gateway.
 const PASSING = [409, 502, 503, 504];
 
@@ -32,14 +36,21 @@ async function lead(stream, options) {
 async function compete(stream, { ttlMs, url, signal, watchdogMs, waitMs, minHoldMs }, kind) {
   const deadline = performance.now() + (waitMs ?? Infinity);
   const timeLeft = () => Math.max(0, Math.ceil(deadline - performance.now()));
+  const announced = kind && isNested() ? "nested" : kind;
+  // A server that stood still could grant a job after the hold of another replica's run, and the job would run twice.
+  const isDueOnce = waitMs === 0 && minHoldMs;
+  const firstLineMs = isDueOnce ? Math.min(Math.max(minHoldMs / 2, SHORTEST_SILENCE_MS), SILENCE_MS) : SILENCE_MS;
   let reported;
   for (;;) {
     signal?.throwIfAborted();
-    const server = new Server(url, stream, kind === "lock" && isServiceFinishing() ? "nested" : kind);
+    const server = new Server(url, stream, announced);
     const connection = new AbortController();
     const close = () => connection.abort();
-    const silence = setTimeout(() => connection.abort(new Error("the server does not answer, or the event loop was blocked")), SILENCE_MS);
-    const ignoreSignal = onAbort(signal, close);
+    const giveUp = () => connection.abort(new Error("the server does not answer, or the event loop was blocked"));
+    let silence = setTimeout(giveUp, firstLineMs);
+    /** @type {ReturnType<typeof setTimeout> | undefined} */
+    let closing;
+    const ignoreSignal = onAbort(signal, isDueOnce ? () => (closing = setTimeout(close, LAST_LINE_MS)) : close);
     /** @type {(reason: string) => string} */
     const cannotLead = (reason) => `cannot lead ${JSON.stringify(stream)} through ${server.url}: ${reason}`;
     /** @type {(reason: string) => void} */
@@ -48,7 +59,8 @@ async function compete(stream, { ttlMs, url, signal, watchdogMs, waitMs, minHold
     try {
       const body = { wait_ms: waitMs && timeLeft(), watchdog_ms: watchdogMs, min_hold_ms: minHoldMs, ttl_ms: ttlMs };
       const terms = readTerms(server, body, connection.signal, (detail) => {
-        silence.refresh();
+        clearTimeout(silence);
+        silence = setTimeout(giveUp, SILENCE_MS);
         // Once for each outage of the store. The detail may have times, and so differ in each line.
         if (detail && !isOutage) warn(detail);
         isOutage = Boolean(detail);
@@ -61,10 +73,14 @@ async function compete(stream, { ttlMs, url, signal, watchdogMs, waitMs, minHold
         clearTimeout(silence);
         ignoreSignal();
         const reports = new Reports(url, stream, term);
+        if (signal?.aborted) {
+          await reports.decline();
+          throw signal.reason;
+        }
         const leadership = new Leadership(stream, term, terms, connection, reports, signal, kind);
-        if (!kind) noteService(leadership);
-        await reports.begin(leadership.remaining());
-        if (leadership.isUndisturbed()) return leadership;
+        await reports.begin(leadership.timeLeft());
+        // After the first report, the minimum hold keeps all other replicas from this run, so it must begin despite a shutdown.
+        if (minHoldMs ? leadership.timeLeft() : leadership.isUndisturbed()) return leadership;
         await leadership.finish("unknown");
       }
       if (!timeLeft()) throw new LockError({ status: 503, code: "stopping", detail: "asked to stop before the work began" });
@@ -80,6 +96,7 @@ async function compete(stream, { ttlMs, url, signal, watchdogMs, waitMs, minHold
       reported = reason;
     } finally {
       clearTimeout(silence);
+      clearTimeout(closing);
       ignoreSignal();
     }
     await pause(Math.min(RETRY_PAUSE_MS, timeLeft()), signal);

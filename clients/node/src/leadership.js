@@ -6,8 +6,9 @@
 /** @import { Reports } from "./reports.js" */
 /** @import { Kind } from "./server.js" */
 const { events } = require("./builtins.js");
-const { attempt } = require("./errors.js");
-const { LONGEST_TIMER_MS } = require("./reports.js");
+const { attempt, isAbortOf, typeOf } = require("./errors.js");
+const { isInsideWorkOf } = require("./nesting.js");
+const { INTERRUPTED, LONGEST_TIMER_MS } = require("./reports.js");
 const { onAbort } = require("./signals.js");
 
 /** @typedef {api.Grant & {stopping: boolean, instance: string, progressMs?: number}} Term */
@@ -18,13 +19,21 @@ class Leadership {
   #lost = new AbortController();
   stopping = this.#stopping.signal;
   lost = this.#lost.signal;
+  /** Resolves when the lock is lost or released. */
+  ended = new Promise((resolve) => onAbort(this.#lost.signal, () => resolve(undefined)));
   /** How the work has ended, if it did so by itself. @type {"failed" | "returned" | undefined} */
   ending = undefined;
   /** Whether the lock was lost before the work ended. */
   wasLost = false;
-  /** The server's request to stop cannot cut a job or a plain lock short while the work has no way to know of it. */
+  /** Whether the work has asked if it still leads, in any way. */
+  hasAsked = false;
+  /** Whether the work has a mistake that another turn would repeat. */
+  isRefused = false;
+  /** A request to stop cannot cut a job or a plain lock short while the work has no way to know of it. */
   #excusesStop;
   #stream;
+  #kind;
+  #shutdown;
   #until;
   #connection;
   #reports;
@@ -45,32 +54,44 @@ class Leadership {
   constructor(stream, first, terms, connection, reports, shutdown, kind) {
     this.token = first.token;
     this.#stream = stream;
+    this.#kind = kind;
+    this.#shutdown = shutdown;
     this.#until = first.until;
     this.#connection = connection;
     this.#reports = reports;
     this.#excusesStop = kind !== undefined;
     // The work may pass these to any number of calls. Node.js refuses the signals of jsdom, which have no limit.
     attempt(() => events.setMaxListeners(0, this.stopping, this.lost), undefined);
-    const ignoreShutdown = onAbort(shutdown, () => this.#askToStop());
+    // A job that has not seen the shutdown, and returns, has finished.
+    const ignoreShutdown = onAbort(shutdown, () => (kind === "job" ? this.#stopping.abort() : this.#askToStop()));
     onAbort(this.lost, ignoreShutdown);
+    // Only the job itself can know that it is done. An exit from elsewhere, such as a signal handler, cuts it short.
+    if (kind === "job") reports.isInterruptedByExit = (code) => code !== 0 || shutdown?.aborted || !isInsideWorkOf(this);
     // `{ ...leadership }` would leave out a getter of the class.
-    if (kind) Object.defineProperty(this, "stopping", { get: () => this.#revealStopping() });
+    Object.defineProperties(this, { stopping: { get: () => this.#revealStopping() }, lost: { get: () => this.#revealLost() } });
     this.#watchDeadline();
     this.#follow(terms).catch((error) => this.#lose(error));
   }
 
   isValid() {
+    this.hasAsked = true;
     if (this.#stopping.signal.aborted) this.#excusesStop = false;
     return this.isUndisturbed();
   }
 
   /** Whether nothing can have cut the work short. Unlike `isValid`, this is not for the work. */
   isUndisturbed() {
-    return (this.#excusesStop || !this.#stopping.signal.aborted) && this.remaining() > 0;
+    return (this.#excusesStop || !this.#stopping.signal.aborted) && this.timeLeft() > 0;
   }
 
   remaining() {
-    return this.lost.aborted ? 0 : Math.max(0, this.#until - performance.now());
+    this.hasAsked = true;
+    return this.timeLeft();
+  }
+
+  /** Unlike `remaining`, this is not for the work. */
+  timeLeft() {
+    return this.#lost.signal.aborted ? 0 : Math.max(0, this.#until - performance.now());
   }
 
   progress() {
@@ -88,6 +109,23 @@ class Leadership {
     void this.finish("unknown");
   }
 
+  /** @param {unknown} error whether a shutdown, a request to stop or a loss has caused it */
+  isAbort(error) {
+    return isAbortOf(error, [this.#shutdown, this.#stopping.signal, this.#lost.signal]);
+  }
+
+  /** @param {unknown} error what the work has thrown. An abort is no failure, but shows that the work has seen the request to stop */
+  noteError(error) {
+    if (this.isAbort(error)) this.#askToStop();
+    else this.fail(typeOf(error));
+  }
+
+  /** @param {string} message names the work's mistake. Throw the result */
+  refuse(message) {
+    this.isRefused = true;
+    return new TypeError(message);
+  }
+
   /**
    * Sends the outcome, and releases the lock. It never rejects.
    * @param {"finished" | "unknown"} outcome unless the work has failed, or was asked to stop
@@ -96,13 +134,15 @@ class Leadership {
     if (!this.#released) {
       if (this.#reports.hasFailed) this.ending = "failed";
       else if (this.isUndisturbed()) this.ending = "returned";
-      this.wasLost = !this.remaining();
+      this.wasLost = !this.timeLeft();
       if (this.wasLost) {
         this.#reports.fail("lost the lock");
         // No timer has noticed that yet if the work has blocked the event loop.
         this.#lose("the lock was not renewed in time. Does the work block the event loop?");
       }
-      this.#reports.settle(this.isUndisturbed() ? outcome : "stopped");
+      // No replica repeats this run. After a request from the server alone, only the server knows whether that is a failure.
+      if (this.#kind === "job" && !this.ending && this.#shutdown?.aborted) this.#reports.fail(INTERRUPTED);
+      this.#reports.settle(this.ending === "returned" ? outcome : "stopped");
       this.#released = this.#reports.end().then(() => this.#connection.abort());
       this.#end();
     }
@@ -113,18 +153,24 @@ class Leadership {
   async #follow(terms) {
     for await (const { until, stopping } of terms) {
       // If this process was busy or paused, the work may have seen the end, so the leadership must not come back.
-      if (this.remaining() > 0) this.#until = until;
+      if (this.timeLeft() > 0) this.#until = until;
       this.#watchDeadline();
       if (stopping) this.#stopping.abort();
     }
   }
 
+  #revealLost() {
+    this.hasAsked = true;
+    return this.#lost.signal;
+  }
+
   #revealStopping() {
+    this.hasAsked = true;
     this.#excusesStop = false;
     return this.#stopping.signal;
   }
 
-  /** For a request from this program, rather than from the server. */
+  /** For a request that counts even if the work never looks at its leadership. */
   #askToStop() {
     this.#excusesStop = false;
     this.#stopping.abort();
@@ -132,14 +178,14 @@ class Leadership {
 
   #watchDeadline() {
     clearTimeout(this.#timer);
-    const left = this.remaining();
+    const left = this.timeLeft();
     if (left > 0) this.#timer = setTimeout(() => this.#watchDeadline(), Math.min(left, LONGEST_TIMER_MS));
     else this.#lose("the lock was not renewed in time");
   }
 
   /** @param {unknown} reason */
   #lose(reason) {
-    if (!this.lost.aborted) process.emitWarning(`no longer leading ${JSON.stringify(this.#stream)}: ${reason}`, "Leasewarden");
+    if (!this.#lost.signal.aborted) process.emitWarning(`no longer leading ${JSON.stringify(this.#stream)}: ${reason}`, "Leasewarden");
     this.#end();
   }
 

@@ -19,12 +19,16 @@ const isNested = () => holds().length > 0;
 /** @type {(target: Target) => boolean} */
 const isInside = ({ stream, url }) => holds().some((hold) => hold.stream === stream && hold.url === url);
 
+/** @type {(leadership: api.Leadership) => boolean} */
+const isInsideWorkOf = (leadership) => holds().some((hold) => hold.leadership === leadership);
+
 /**
- * Wraps the work, so that `isNested` and `isInside` are true inside it.
+ * Wraps the work, so that the functions above know when they are called inside it.
  * @template T
+ * @template {api.Leadership} L
  * @param {Target} target
- * @param {(leadership: api.Leadership) => T | PromiseLike<T>} work
- * @returns {(leadership: api.Leadership) => Promise<T>}
+ * @param {(leadership: L) => T | PromiseLike<T>} work
+ * @returns {(leadership: L) => Promise<T>}
  */
 const tracked = (target, work) => async (leadership) => {
   running += 1;
@@ -37,16 +41,4 @@ const tracked = (target, work) => async (leadership) => {
   }
 };
 
-/** Tracking a service would slow down every promise for good. @type {Set<api.Leadership>} */
-const services = new Set();
-
-/** @param {api.Leadership} leadership */
-function noteService(leadership) {
-  services.add(leadership);
-  leadership.lost.addEventListener("abort", () => services.delete(leadership));
-}
-
-/** @returns {boolean} whether a service was asked to stop, and still runs. Any lock may then be one that it needs to finish */
-const isServiceFinishing = () => [...services].some((service) => service.stopping.aborted);
-
-module.exports = { isInside, isNested, isServiceFinishing, noteService, tracked };
+module.exports = { isInside, isInsideWorkOf, isNested, tracked };

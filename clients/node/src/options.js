@@ -3,10 +3,12 @@
 "use strict";
 
 /** @import * as api from "./api.js" */
-const { inspect, types } = require("./builtins.js").util;
+const { inspect } = require("./builtins.js").util;
 
 /** @typedef {api.LeadOnceOptions & api.LoopOptions & {ttlMs: number}} Options */
 
+// A shorter TTL ends before its renewal arrives, and a shorter minimum hold before the other replicas have fired.
+const SHORTEST_MS = 500;
 const LOCK = ["url", "ttlMs"];
 const LEAD = [...LOCK, "signal", "watchdogMs", "minHoldMs"];
 const NAMES = {
@@ -40,7 +42,7 @@ function checkOptions(call, given) {
   if (typeof given === "function") throw new TypeError(`the options of ${call} must be an object, but are a function. Did you mean leadOnce?`);
   const options = given ?? {};
   if (typeof options !== "object") throw new TypeError(`the options of ${call} must be an object, such as { ttlMs: 15000 }, but are ${inspect(given)}`);
-  if ("aborted" in options) warnOnce(`${call} ignores this argument. Pass { signal: controller.signal }`);
+  if ("aborted" in options) throw new TypeError(`the options of ${call} must be an object, such as { signal }, but are a signal`);
   const known = NAMES[call];
   for (const [name, value] of Object.entries(options)) {
     if (known.includes(name) || value === undefined) continue;
@@ -56,6 +58,7 @@ function checkOptions(call, given) {
   if (watchdogMs !== undefined && !(Number.isFinite(watchdogMs) && watchdogMs >= 100)) {
     throw new TypeError(`watchdogMs must be a number of at least 100 milliseconds, or undefined, but is ${inspect(watchdogMs)}`);
   }
+  if (ttlMs === 0) throw new TypeError("ttlMs must be more than zero. Leave it out for the default of 15000");
   if (call === "runJob" && minHoldMs === undefined) {
     throw new TypeError("runJob needs the option minHoldMs, or each replica runs a short job. Choose about half the time between two runs");
   }
@@ -63,10 +66,10 @@ function checkOptions(call, given) {
     url,
     signal,
     restart,
-    ttlMs: milliseconds("ttlMs", ttlMs, 1000),
+    ttlMs: milliseconds("ttlMs", ttlMs, 1000, SHORTEST_MS),
     watchdogMs: watchdogMs === undefined ? undefined : milliseconds("watchdogMs", watchdogMs, 1000),
     waitMs: waitMs === undefined ? undefined : milliseconds("waitMs", waitMs, 100),
-    minHoldMs: minHoldMs === undefined ? undefined : milliseconds("minHoldMs", minHoldMs, 500),
+    minHoldMs: minHoldMs === undefined ? undefined : milliseconds("minHoldMs", minHoldMs, SHORTEST_MS, SHORTEST_MS),
   };
 }
 
@@ -74,11 +77,14 @@ function checkOptions(call, given) {
  * @param {string} name
  * @param {number} value
  * @param {number} likely a smaller value probably means seconds
+ * @param {number} least a smaller value cannot work, unless it is 0
  */
-function milliseconds(name, value, likely) {
+function milliseconds(name, value, likely, least = 0) {
   // JSON has null for NaN, which the server would take for the default.
   if (!Number.isFinite(value) || value < 0) throw new TypeError(`${name} must be a number of milliseconds, but is ${inspect(value)}`);
-  if (value > 0 && value < likely) warnOnce(`${name} is in milliseconds, and is only ${value}. Did you mean ${name}: ${value * 1000}?`);
+  const question = `Did you mean ${name}: ${value * 1000}?`;
+  if (value > 0 && value < least) throw new TypeError(`${name} must be at least ${least} milliseconds, but is ${value}. ${question}`);
+  if (value > 0 && value < likely) warnOnce(`${name} is in milliseconds, and is only ${value}. ${question}`);
   return Math.round(value);
 }
 
@@ -92,22 +98,4 @@ function checkWork(work) {
   }
 }
 
-/**
- * Wraps the work, to warn of a result that runs after the release. That is no error, because the work may be done.
- * @template T
- * @param {string} stream
- * @param {(leadership: api.Leadership) => Promise<T> | T} work
- * @returns {(leadership: api.Leadership) => Promise<T>}
- */
-const checkingResult = (stream, work) => async (leadership) => {
-  const result = await work(leadership);
-  const lock = `the lock ${JSON.stringify(stream)}`;
-  if (types.isGeneratorObject(result)) {
-    warnOnce(`${lock} does not cover the generator that its work returns. Iterate over it before you return`);
-  } else if (Array.isArray(result) && result.some(types.isPromise)) {
-    warnOnce(`${lock} does not wait for the array of promises that its work returns. Wrap the array in Promise.all`);
-  }
-  return result;
-};
-
-module.exports = { checkOptions, checkWork, checkingResult, warnOnce };
+module.exports = { checkOptions, checkWork, warnOnce };

@@ -15,8 +15,9 @@ const EXIT_DEADLINE_MS = 10000;
 const LONGEST_TIMER_MS = 2 ** 31 - 1;
 // The server keeps 256 bytes. It would refuse a large body, and the outcome with it.
 const MESSAGE_MAX = 300;
-// An exit with one of these is no failure. Handlers of SIGINT and SIGTERM use the last two.
+// An exit with one of these is no failure, unless it cuts a job short. Handlers of SIGINT and SIGTERM use the last two.
 const CLEAN_EXITS = [0, 130, 143];
+const INTERRUPTED = "interrupted by a shutdown";
 // Sends the request that it reads from its input, where `ps` cannot see the bearer token.
 const SENDER = `
   const [url, options, body] = JSON.parse(require("fs").readFileSync(0, "utf8"));
@@ -38,6 +39,8 @@ class Reports {
   #isPausing = true;
   /** @type {Outcome | undefined} */
   #outcome;
+  /** Whether an exit with this clean code would cut a job short. @type {(code: number) => boolean} */
+  isInterruptedByExit = () => false;
 
   /**
    * @param {string | undefined} url
@@ -60,6 +63,11 @@ class Reports {
     Reports.#open.add(this);
     await this.#send("progress", {}, Math.min(DEADLINE_MS, Math.ceil(remainingMs / 4)));
     this.#pause();
+  }
+
+  /** Instead of `begin`. Without progress, this outcome tells the server that the work never began. */
+  decline() {
+    return this.#send("outcome", { outcome: "stopped" });
   }
 
   progress() {
@@ -99,8 +107,12 @@ class Reports {
    * @param {number} code
    */
   #endAtExit(code) {
-    if (CLEAN_EXITS.includes(code)) this.settle("unknown");
-    else if (!this.#outcome || this.#outcome.outcome === "unknown") this.fail(`exit code ${code}`);
+    if (!CLEAN_EXITS.includes(code)) {
+      if (!this.#outcome || this.#outcome.outcome === "unknown") this.fail(`exit code ${code}`);
+    } else if (!this.#outcome && this.isInterruptedByExit(code)) {
+      this.fail(INTERRUPTED);
+    }
+    this.settle("unknown");
     try {
       const server = new Server(this.#url, this.#stream);
       const body = JSON.stringify({ instance: this.#instance, ...this.#outcome });
@@ -148,4 +160,4 @@ class Reports {
   }
 }
 
-module.exports = { LONGEST_TIMER_MS, Reports };
+module.exports = { INTERRUPTED, LONGEST_TIMER_MS, Reports };

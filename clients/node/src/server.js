@@ -6,7 +6,7 @@
 /** @import { IncomingMessage } from "node:http" */
 const { consumers, fs, http, https } = require("./builtins.js");
 
-/** A service has none. The server may give its lock to another replica after a request to stop. @typedef {"job" | "lock" | "nested"} Kind */
+/** The kind of work that ends by itself. A service has none. @typedef {"job" | "lock"} Kind */
 
 const ADDRESS = /^(https?:\/\/)?((?:[\w.-]+|\[[\da-f:.]+\])(?::\d{1,5})?)(\/[\w.~%/-]*)?$/i;
 
@@ -44,7 +44,7 @@ class Server {
   /**
    * @param {string | undefined} url
    * @param {string} stream
-   * @param {Kind} [kind]
+   * @param {Kind | "nested"} [kind]
    */
   constructor(url, stream, kind) {
     [this.url, this.#path] = checkTarget(url, stream);

@@ -36,7 +36,7 @@ final class Client {
                 case "watched" -> client.leadUntilShutdown(stream, options.watchdog(millis("WATCHDOG_MS")), Client::watched);
                 case "limited" -> limited(client, stream, options.waitAtMost(millis("WAIT_MS")));
                 case "scheduled" -> scheduled(client, stream, options.minHold(millis("MIN_HOLD_MS")));
-                case "returns" -> client.leadUntilShutdown(stream, options, leadership -> System.out.println("leads " + leadership.token()));
+                case "returns" -> client.leadUntilShutdown(stream, options, Client::returns);
                 default -> lock(client, stream, ttl);
             }
             System.out.println("done");
@@ -69,6 +69,12 @@ final class Client {
             leadership.progress();
             System.out.println("works");
             Thread.sleep(1000);
+        }
+    }
+
+    private static void returns(Leasewarden.Leadership leadership) {
+        if (leadership.isValid()) {
+            System.out.println("leads " + leadership.token());
         }
     }
 

@@ -46,8 +46,9 @@ final class Mistakes {
             case "a job that restarts" -> client.runJob("b", job.restart(), leadership -> {});
             case "a loop that gives up" -> client.leadUntilShutdown("b", job.waitAtMost(ofSeconds(5)), leadership -> {});
             case "async work" -> client.leadUntilShutdown("c", job, leadership -> leadership.lost().thenRunAsync(client::shutdown));
-            case "a future as the result" -> client.withLock("g", job, leadership -> new CompletableFuture<>());
+            case "a future as the result" -> client.withLock("g", job, leadership -> CompletableFuture.supplyAsync(() -> 1));
             case "a Stream as the result" -> client.withLock("h", job, leadership -> Stream.of(1));
+            case "a Stream with a step as the result" -> client.withLock("i", job, leadership -> Stream.of(1).peek(System.out::println));
             case "a wrapped interrupt" -> client.leadUntilShutdown("e", job.restart(), leadership -> {
                 throw new IllegalStateException("interrupted", new InterruptedException());
             });
@@ -60,6 +61,8 @@ final class Mistakes {
             }
             case "lockAtLeastFor without a unit" ->
                 new ShedLockProvider(client).lock(new LockConfiguration(Instant.now(), "d", ofSeconds(600), ofMillis(30)));
+            case "lockAtMostFor without a unit" ->
+                new ShedLockProvider(client).lock(new LockConfiguration(Instant.now(), "d", ofMillis(30), Duration.ZERO));
             default -> throw new AssertionError(name);
         }
     }

@@ -15,6 +15,7 @@ import java.util.ArrayDeque;
 import java.util.List;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CompletionException;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.FutureTask;
@@ -63,19 +64,18 @@ final class Promises {
             assert client.runJob(stream, JOB, leadership -> {});
             logged("the job", 0);
             for (var action : List.of("lose", "stop")) {
-                assert client.runJob(stream, JOB, leadership -> {
+                raises(Leasewarden.LockException.class, () -> client.runJob(stream, JOB, leadership -> {
                     ask(stream, action);
                     leadership.stopping().join();
-                });
+                }));
             }
             raises(CancellationException.class, () -> client.runJob(stream, JOB, leadership -> {
                 client.close(); // must not wait for this work
                 throw new CancellationException();
             }));
             assert !client.runJob(stream, JOB, leadership -> sneak(new AssertionError()));
-            hasOutcomes(stream, "finished,failed lost the lock,stopped,stopped,");
-            logged("has lost its lock", 1);
-            logged("was stopped", 2);
+            hasOutcomes(stream, "finished,failed lost the lock,stopped,failed interrupted by a shutdown,");
+            logged("the job", 0);
         });
         promise("m1 a plain lock returns only if nothing has cut its work short", Promises::plainLockReportsEachEnding);
         promise("m6 a plain lock logs a long wait once", (client, stream) -> {
@@ -88,7 +88,36 @@ final class Promises {
         promise("a plain lock returns a completed future without a warning", (client, stream) -> {
             client.withLock(stream, defaults(), leadership -> CompletableFuture.completedFuture(1));
             client.withLock(stream, defaults(), leadership -> CompletableFuture.completedStage(1));
-            logged("does not cover", 0);
+            logged("its work", 0);
+        });
+        promise("a plain lock returns a collection that cannot be read", (client, stream) -> {
+            var rows = new java.util.ArrayList<>(List.of(1));
+            var stale = rows.subList(0, 1);
+            rows.add(2);
+            assert client.withLock(stream, defaults(), leadership -> stale) == stale;
+        });
+        promise("a plain lock logs a long wait for a future and an interrupt does not end it", (client, stream) -> {
+            var caller = Thread.currentThread();
+            raises(CompletionException.class, () -> client.withLock(stream, defaults().ttl(ofSeconds(1)), leadership -> {
+                var task = new FutureTask<>(() -> {
+                    caller.interrupt();
+                    leadership.stopping().join();
+                    while (SAID.stream().noneMatch(line -> line.contains("is still held for the futures"))) {
+                        Thread.sleep(30);
+                    }
+                    throw new IOException();
+                });
+                new Thread(task).start();
+                return new Object[] {task};
+            }));
+            assert Thread.interrupted();
+        });
+        promise("a service may return if it has asked or has a hold or is slow or has run before", (client, stream) -> {
+            returnsTwice(stream, defaults(), Leasewarden.Leadership::isValid);
+            returnsTwice(stream, defaults(), Leasewarden.Leadership::remaining);
+            returnsTwice(stream, defaults(), Leasewarden.Leadership::stopping);
+            returnsTwice(stream, defaults().minHold(ofSeconds(1)), leadership -> {});
+            returnsTwice(stream, defaults(), leadership -> Thread.sleep(1100));
         });
         promise("the server learns the kind of work", (client, stream) -> {
             client.runWithLock(stream, defaults(), leadership -> {});
@@ -163,12 +192,14 @@ final class Promises {
         var client = new Leasewarden();
         Runtime.getRuntime().addShutdownHook(new Thread(client::close));
         System.out.println("all kept");
-        client.runJob("last", JOB, leadership -> {
+        client.leadOnce("last", defaults(), leadership -> {
             new Thread(() -> System.exit(0)).start();
             leadership.stopping().join();
             while (Logger.getLogger("").getHandlers().length > 0) {
                 Thread.sleep(10);
             }
+            ask("last", "lose");
+            leadership.lost().join();
         });
     }
 
@@ -338,6 +369,12 @@ final class Promises {
             }
             client.shutdown();
         });
+    }
+
+    private static void returnsTwice(String stream, LeadOptions options, Leasewarden.Work<Exception> first) throws Exception {
+        var client = new Leasewarden();
+        var turns = new ArrayDeque<Leasewarden.Work<Exception>>(List.of(first, leadership -> {}, leadership -> client.shutdown()));
+        client.leadUntilShutdown(stream, options, leadership -> turns.remove().run(leadership));
     }
 
     /** As Kotlin and Lombok throw checked exceptions. */

@@ -34,7 +34,7 @@ final class Replica {
                 try {
                     client.runJob(args[1], options.minHold(millis(System.getenv("MIN_HOLD_MS"))), Replica::work);
                 } catch (Leasewarden.LockException e) {
-                    System.err.println("job refused: " + e.getMessage());
+                    System.err.println((e.code.equals("interrupted") ? "job interrupted: " : "job refused: ") + e.getMessage());
                 } catch (IllegalStateException e) {
                     e.printStackTrace();
                 }

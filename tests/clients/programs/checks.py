@@ -10,6 +10,7 @@ from http.client import HTTPConnection
 from typing import Any
 
 URL = os.environ["LEASEWARDEN_URL"]
+SHUT_DOWN = "failed interrupted by a shutdown"
 said: list[str] = []
 
 

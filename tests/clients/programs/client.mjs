@@ -57,7 +57,7 @@ async function limited(leadership) {
 
 /** @param {import("leasewarden").Leadership} leadership */
 function returns(leadership) {
-  console.log(`leads ${leadership.token}`);
+  if (leadership.isValid()) console.log(`leads ${leadership.token}`);
 }
 
 /** @param {unknown} error */

@@ -37,6 +37,11 @@ def watched(leadership: Leadership) -> None:
         time.sleep(1)
 
 
+def returns(leadership: Leadership) -> None:
+    if leadership.is_valid():
+        print("leads", leadership.token)
+
+
 def scheduled(leadership: Leadership) -> None:
     print("leads", leadership.token)
     if line == "fail\n":
@@ -69,7 +74,7 @@ elif mode == "scheduled":
         except KeyError:
             print("job failed")
 elif mode == "returns":
-    lead_until_shutdown(stream, lambda leadership: print("leads", leadership.token), ttl, shutdown=shutdown)
+    lead_until_shutdown(stream, returns, ttl, shutdown=shutdown)
 elif mode == "once":
     with lead(stream, ttl) as leadership:
         assert leadership.is_valid()

@@ -34,7 +34,8 @@ async def watched(leadership: Leadership) -> None:
 
 
 async def returns(leadership: Leadership) -> None:
-    print("leads", leadership.token)
+    if leadership.is_valid():
+        print("leads", leadership.token)
 
 
 async def raises(leadership: Leadership) -> None:

@@ -4,15 +4,16 @@ import asyncio
 import os
 import time
 from collections.abc import AsyncIterator, Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import AsyncExitStack, ExitStack, contextmanager
 from contextvars import copy_context
 from functools import partial
+from itertools import chain, repeat
 from threading import Event
 from typing import Any
 from unittest.mock import patch
 
-from checks import URL, ask, has_outcomes, logged, promise, raises
+from checks import URL, ask, has_outcomes, logged, promise, raises, said
 from leasewarden import Leadership, LockError, aio, lead, lock, run_job
 
 
@@ -240,26 +241,87 @@ def a_decorated_function_never_runs_unlocked_in_silence(stream: str) -> None:
     for take, function, advice in cases:
         with raises(TypeError, advice):
             take(stream)(function)()
-    lock(stream)(lambda: generator())()
-    logged("does not cover the generator")
+    with raises(TypeError, "a generator, which the lock cannot cover"):
+        lock(stream)(lambda: generator())()
+    assert list(lock(stream)(lambda: (row for row in [1]))()) == [1]
+    logged("a generator, which the lock cannot cover")
     logged("does not compete", 0)
 
 
 @promise
-async def only_a_result_that_has_yet_to_run_gets_a_warning(stream: str) -> None:
+def the_error_of_a_returned_future_is_raised_when_all_have_ended(stream: str) -> None:
+    with ThreadPoolExecutor() as pool, raises(ZeroDivisionError):
+        slow = pool.submit(time.sleep, 0.5)
+        try:
+            lock(stream)(lambda: (pool.submit(divmod, 1, 0), slow))()
+        finally:
+            assert slow.done()
+    has_outcomes(stream, "failed ZeroDivisionError")
+
+
+@promise
+def the_error_of_a_returned_future_asks_the_others_to_stop(stream: str) -> None:
+    def work(leadership: Leadership) -> object:
+        return [pool.submit(leadership.stopping.wait), pool.submit(divmod, 1, 0)]
+
+    with ThreadPoolExecutor() as pool, raises(ZeroDivisionError):
+        run_job(stream, work, min_hold=60)
+    has_outcomes(stream, "failed ZeroDivisionError")
+
+
+@promise
+def an_exit_keeps_the_lock_until_the_returned_futures_have_ended(stream: str) -> None:
+    def work(leadership: Leadership) -> object:
+        tasks.append(pool.submit(lambda: leadership.stopping.wait() and not leadership.lost.wait(0.3)))
+        return tasks
+
+    tasks: list[Future[bool]] = []
+    signal_handler = patch("concurrent.futures.wait", side_effect=chain([SystemExit(143)], repeat(None)))
+    with ThreadPoolExecutor() as pool, signal_handler, raises(SystemExit):
+        run_job(stream, work, min_hold=60)
+    assert tasks[0].result()
+
+
+@promise
+def a_long_wait_for_a_future_is_logged_and_ends_with_the_lock(stream: str) -> None:
+    def lose() -> None:
+        while not said:
+            time.sleep(0.02)
+        ask(stream, "lose")
+
+    with ThreadPoolExecutor() as pool, raises(LockError, "was lost"):
+        lock(stream, 1)(lambda: [pool.submit(lose), Future()])()
+    logged("until the futures end")
+
+
+@promise
+async def an_async_lock_covers_returned_futures_and_refuses_what_has_not_begun(stream: str) -> None:
     @aio.lock(stream)
     async def returns(result: object) -> object:
         return result
 
-    future = asyncio.get_running_loop().create_future()
-    future.set_result(None)
-    await returns(future)
-    logged("does not cover", 0)
-    coroutine = asyncio.sleep(600)
-    await returns(coroutine)
-    logged("does not cover the coroutine")
-    await returns(asyncio.create_task(coroutine))
-    logged("does not cover the future")
+    async def lose() -> None:
+        ask(stream, "lose")
+        await asyncio.Event().wait()
+
+    @aio.lock(stream)
+    async def starts_a_task() -> object:
+        tasks.append(asyncio.create_task(lose()))
+        return tasks
+
+    tasks: list[asyncio.Task[None]] = []
+    slow = asyncio.create_task(asyncio.sleep(0.5))
+    with ThreadPoolExecutor() as pool, raises(ZeroDivisionError):
+        await returns([pool.submit(divmod, 1, 0), slow])
+    assert slow.done()
+    assert await returns(slow) is slow
+    with raises(LockError, "was lost"):
+        await starts_a_task()
+    assert tasks[0].cancelled()
+    with raises(TypeError, "Await it"):
+        await returns([asyncio.sleep(0)])
+    with raises(TypeError, "Use `leasewarden.aio`"):
+        lock(stream)(asyncio.Future[None])()
 
 
 @promise

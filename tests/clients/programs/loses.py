@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator
 from contextlib import suppress
 from pathlib import Path
 
-from leasewarden import aio
+from leasewarden import LockError, aio
 
 (entry, kind), stream, ttl = sys.argv[1].split(":"), sys.argv[2], int(sys.argv[3]) / 1000
 
@@ -61,10 +61,12 @@ async def main() -> None:
     elif entry == "watchdog":
         await aio.lead_until_shutdown(stream, work, ttl, watchdog=1, shutdown=asyncio.Event())
     while entry == "lead":
-        async with aio.lead(stream, ttl) as leadership:
-            await work(leadership)
+        with suppress(LockError):
+            async with aio.lead(stream, ttl) as leadership:
+                await work(leadership)
     while entry == "run_job":
-        print("ran:", await aio.run_job(stream, work, ttl=ttl, min_hold=0))
+        with suppress(LockError):
+            print("ran:", await aio.run_job(stream, work, ttl=ttl, min_hold=0))
         await asyncio.sleep(0.1)
 
 

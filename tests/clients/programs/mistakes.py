@@ -3,7 +3,6 @@
 import asyncio
 import logging
 import sys
-from concurrent.futures import Future
 from datetime import timedelta
 from threading import Event
 
@@ -67,7 +66,7 @@ for line in sys.stdin:
     said.clear()
     stop = Event()
     try:
-        result = eval(line, {**vars(leasewarden), **globals(), "aio": aio, "timedelta": timedelta, "Future": Future})
+        result = eval(line, {**vars(leasewarden), **globals(), "aio": aio, "timedelta": timedelta})
         if asyncio.iscoroutine(result):
             asyncio.run(result)
     except Exception as error:

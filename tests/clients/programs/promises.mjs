@@ -90,6 +90,15 @@ const promises = {
     await logged("Competing again", cases.length);
   },
 
+  async a_job_hands_back_a_grant_that_meets_its_shutdown() {
+    const shutdown = new AbortController();
+    const job = runJob("unwanted", throws(new Error()), { minHoldMs: 60000, signal: shutdown.signal });
+    shutdown.abort();
+    assert.equal(await job, false);
+    await hasOutcomes("unwanted", "stopped");
+    assert.equal(await ask("unwanted", "progress"), "");
+  },
+
   async a_job_that_is_stopped_or_loses_its_lock_says_so(stream) {
     const shutdown = new AbortController();
     const options = { minHoldMs: 0, signal: shutdown.signal };
@@ -101,12 +110,11 @@ const promises = {
         await (action === "shutdown" ? shutdown.abort() : ask(stream, action));
         await sleep(600000, undefined, { signal: action === "lose" ? leadership.lost : leadership.stopping });
       };
-      assert(await runJob(stream, work, options));
+      await assert.rejects(runJob(stream, work, options), { code: "interrupted", message: action === "lose" ? /has lost its lock/ : /was stopped/ });
     }
     assert(!(await runJob(stream, throws(new Error()), options)));
-    await hasOutcomes(stream, "finished", "failed lost the lock", "stopped", "stopped");
-    await logged("has lost its lock", 1);
-    await logged("was stopped", 2);
+    await hasOutcomes(stream, "finished", "failed lost the lock", "stopped", "failed interrupted by a shutdown");
+    await logged("the job", 0);
   },
 
   async streams_that_wait_lead_or_pause_share_one_signal(stream) {
@@ -155,15 +163,6 @@ const promises = {
     assert.equal(await ask(stream, "kinds"), "lock,none,job,lock,nested,lock,");
   },
 
-  async a_lock_counts_as_nested_while_a_service_finishes(stream) {
-    await leadOnce(stream, async ({ stopping }) => {
-      await ask(stream, "stop").then(() => aborted(stopping));
-      await withLock(`${stream}2`, () => {});
-    });
-    await leadOnce(stream, () => withLock(`${stream}2`, () => {}));
-    assert.equal(await ask(`${stream}2`, "kinds"), "nested,lock,");
-  },
-
   async a_stop_that_the_work_cannot_have_seen_is_excused_except_for_a_service(stream) {
     await withLock(stream, (leadership) => stopUnseen(stream, leadership));
     await leadOnce(stream, (leadership) => stopUnseen(stream, leadership));
@@ -189,6 +188,39 @@ const promises = {
       await assert.rejects(withLock(stream, (held) => stopUnseen(stream, held).then(() => end(held)), { signal: shutdown.signal }), interrupted);
     }
     await hasOutcomes(stream, "stopped", "stopped", "stopped", "stopped", "failed no disk", "failed lost the lock", "stopped");
+  },
+
+  async a_long_wait_for_returned_promises_is_logged_and_each_runs_once(stream) {
+    let runs = 0;
+    const query = { then: (/** @type {(runs: number) => void} */ resolve) => resolve(++runs) };
+    const notice = async () => {
+      while (!said.some((line) => line.includes("is still held for the promises"))) await sleep(30);
+    };
+    assert.deepEqual(await Promise.all(await withLock(stream, () => [query, notice(), 7], { ttlMs: 1000 })), [1, undefined, 7]);
+  },
+
+  async a_rejection_asks_the_other_returned_promises_to_stop(stream) {
+    const call = leadOnce(stream, ({ stopping }) => [sleep(600000, undefined, { signal: stopping }), Promise.reject(new RangeError())]);
+    await assert.rejects(call, RangeError);
+    await hasOutcomes(stream, "failed RangeError");
+  },
+
+  async a_service_may_return_if_it_has_asked_or_has_a_hold_or_is_slow_or_has_run_before(stream) {
+    /** @type {[(leadership: import("leasewarden").Leadership) => unknown, number?][]} */
+    const firstTurns = [
+      [(held) => held.isValid()],
+      [(held) => held.remaining()],
+      [({ stopping }) => stopping],
+      [({ lost }) => lost],
+      [() => {}, 1000],
+      [() => sleep(1100)],
+    ];
+    const calls = firstTurns.map(([first, minHoldMs], index) => {
+      const shutdown = new AbortController();
+      const turns = [first, () => {}, () => shutdown.abort()];
+      return leadUntilShutdown(stream + index, async (held) => void (await turns.shift()?.(held)), { minHoldMs, signal: shutdown.signal });
+    });
+    await Promise.all(calls);
   },
 
   async a_lock_outlasts_the_refusals_of_a_stopping_server() {

@@ -3,13 +3,17 @@
 import asyncio
 import os
 import re
+import signal
 import sys
+import time
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from datetime import timedelta
 from functools import partial
-from threading import Event, Timer
+from threading import Event, Thread, Timer
 
-from checks import URL, Panic, ask, has_outcomes, logged, promise, raises, said
+from checks import SHUT_DOWN, URL, Panic, ask, has_outcomes, logged, promise, raises, said
 from leasewarden import Cancelled, Leadership, LockError, lead, lead_until_shutdown, run_job
 
 
@@ -76,15 +80,83 @@ def a_job_that_is_stopped_or_loses_its_lock_says_so(stream: str) -> None:
         shutdown.set() if action == "shutdown" else ask(stream, action)
         leadership.stopping.wait()
 
+    def complains(leadership: Leadership) -> None:
+        leadership.fail("no disk")
+        assert not leadership.is_valid()
+
     shutdown = Event()
     assert run_job(stream, lambda _: None, min_hold=0)
-    logged("the job", 0)
-    for action in "lose", "stop", "shutdown":
-        assert run_job(stream, partial(work, action), min_hold=0, shutdown=shutdown)
+    assert run_job(stream, complains, min_hold=0)
+    for action, text in ("lose", "has lost its lock"), ("stop", "was stopped"), ("shutdown", "was stopped"):
+        with raises(LockError, text):
+            run_job(stream, partial(work, action), min_hold=0, shutdown=shutdown)
     assert not run_job(stream, partial(throw, Panic()), min_hold=0, shutdown=shutdown)
-    has_outcomes(stream, "finished", "failed lost the lock", "stopped", "stopped")
-    logged("has lost its lock")
-    logged("was stopped", 2)
+    has_outcomes(stream, "finished", "failed no disk", "failed lost the lock", "stopped", SHUT_DOWN)
+    logged("the job", 0)
+
+
+@promise
+def an_exit_fails_a_job_only_if_it_is_a_shutdown(stream: str) -> None:
+    shutdown = Event()
+
+    def exits_on_request(leadership: Leadership) -> None:
+        shutdown.set()
+        sys.exit(0)
+
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
+    cases: list[tuple[Callable[[Leadership], object], type[BaseException], str]] = [
+        (partial(throw, SystemExit(0)), SystemExit, "unknown"),
+        (partial(throw, SystemExit(143)), SystemExit, SHUT_DOWN),
+        (partial(throw, KeyboardInterrupt()), KeyboardInterrupt, SHUT_DOWN),
+        (lambda _: signal.raise_signal(signal.SIGTERM), SystemExit, SHUT_DOWN),
+        (exits_on_request, SystemExit, SHUT_DOWN),
+    ]
+    for number, (work, kind, outcome) in enumerate(cases):
+        with raises(kind):
+            run_job(f"{stream}{number}", work, min_hold=0, shutdown=shutdown)
+        has_outcomes(f"{stream}{number}", outcome)
+    signal.signal(signal.SIGTERM, signal.SIG_DFL)
+
+
+@promise
+def a_shutdown_never_uses_up_a_run_in_silence(stream: str) -> None:
+    def shut_down(name: str, after: str, then: str, pause: float) -> None:
+        while not ask(name, after):
+            time.sleep(0.02)
+        shutdown.set()
+        time.sleep(pause)
+        # The client may have seen the shutdown, and closed its connection.
+        with suppress(OSError):
+            ask(name, then)
+
+    shutdown, runs = Event(), list[Leadership]()
+    Thread(target=shut_down, args=("waits-job", "bodies", "grant", 0)).start()
+    assert not run_job("waits-job", runs.append, min_hold=60, shutdown=shutdown)
+    assert not runs and not ask("waits-job", "begins")
+
+    shutdown = Event()
+    Thread(target=shut_down, args=("slow-job", "begins", "resume", 0.5)).start()
+    assert run_job("slow-job", runs.append, min_hold=60, shutdown=shutdown) and runs
+
+
+@promise
+def only_work_that_returns_at_once_without_a_look_is_refused(stream: str) -> None:
+    def twice(first: Callable[[Leadership], object], min_hold: float = 0) -> None:
+        shutdown = Event()
+        turns: list[Callable[[Leadership], object]] = [first, lambda _: None, lambda _: shutdown.set()]
+        lead_until_shutdown(stream, lambda held: turns.pop(0)(held), min_hold=min_hold, shutdown=shutdown)
+
+    with ThreadPoolExecutor(6) as pool:
+        firsts: list[Callable[[Leadership], object]] = [
+            lambda held: held.is_valid(),
+            lambda held: held.remaining(),
+            lambda held: held.stopping,
+            lambda held: held.lost,
+            lambda _: time.sleep(1.1),
+        ]
+        calls = [pool.submit(twice, first) for first in firsts] + [pool.submit(twice, lambda _: None, 60)]
+    for call in calls:
+        call.result()
 
 
 @promise

@@ -22,14 +22,32 @@ lead silent true 2>log
 [ "$(grep -c 'cannot lead .*: the store of "silent" is silent: z*. Trying again$' log)" = 2 ]
 [ "$(ask silent bodies)" = ttl_ms=15000, ]
 
-# A time that probably means seconds gets a warning, and is still used.
-acquire short me 30 >/dev/null 2>log
-grep -q 'the TTL is in milliseconds, and is only 30. Did you mean 30000?' log
-[ "$(ask short bodies)" = ttl_ms=30, ]
+# A TTL that is too short for any work is refused.
+for call in 'acquire short me' 'renew short me' 'lead short true' 'lead_until_shutdown short true'; do
+    LEASEWARDEN_TTL_MS=499 $call 2>log && status=0 || status=$?
+    [ "$status" = 1 ]
+    grep -q 'must be at least 500, but is 499. Did you mean 499000?' log
+done
+
+# Another time that probably means seconds gets a warning, and is still used.
+acquire short me 500 >/dev/null 2>log
+grep -q 'the TTL is in milliseconds, and is only 500. Did you mean 500000?' log
+[ "$(ask short bodies)" = ttl_ms=500, ]
 LEASEWARDEN_WATCHDOG_MS=300 lead short true 2>log
 grep -q 'the watchdog is in milliseconds, and is only 300' log
 acquire short me 1000 >/dev/null 2>log
 [ ! -s log ]
+
+# A standby does not wait for the lock to find out that its command is missing.
+lead_until_shutdown waits no-such-command 2>log && status=0 || status=$?
+[ "$status" = 127 ]
+grep -q "cannot find the command 'no-such-command'" log
+
+# A command has not succeeded if its background work is cut off.
+lead uploads sh -c '(sleep 1000; :) &' 2>log && status=0 || status=$?
+[ "$status" = 71 ]
+grep -q 'its background processes still ran' log
+lead uploads sh -c '(while :; do sleep 1000; done) & sleep 0.5; kill $!'
 
 # Any program can show progress with `touch`.
 touches() {

@@ -3,9 +3,10 @@
 import asyncio
 import sys
 import threading
+from contextlib import suppress
 from functools import partial
 
-from checks import Panic, ask, has_outcomes, logged, promise, raises
+from checks import SHUT_DOWN, Panic, ask, has_outcomes, logged, promise, raises
 from leasewarden import LockError, aio
 
 
@@ -116,10 +117,24 @@ async def a_job_that_is_stopped_or_loses_its_lock_says_so(stream: str) -> None:
         job = aio.run_job(stream, partial(work, action), min_hold=0, shutdown=shutdown)  # type: ignore[arg-type]
         task = asyncio.create_task(job)
         await asyncio.wait([task])
-        assert task.cancelled() if action == "cancel" else task.result()
-    has_outcomes(stream, "failed lost the lock", "stopped", "stopped", "stopped")
-    logged("has lost its lock")
-    logged("was stopped", 3)
+        with raises(asyncio.CancelledError) if action == "cancel" else raises(LockError, "may be unfinished"):
+            task.result()
+    has_outcomes(stream, "failed lost the lock", "stopped", SHUT_DOWN, SHUT_DOWN)
+    logged("the job", 0)
+
+
+@promise
+async def a_cancelled_job_has_finished_unless_the_cancellation_has_reached_its_work(stream: str) -> None:
+    async def work(seconds: float, leadership: aio.Leadership) -> None:
+        task.cancel()
+        with suppress(asyncio.CancelledError):
+            await asyncio.sleep(seconds)
+
+    for seconds, ttl, outcome in (0.2, 600, "finished"), (600, 1, SHUT_DOWN):
+        task = asyncio.create_task(aio.run_job(f"{stream}{ttl}", partial(work, seconds), ttl=ttl, min_hold=0))
+        await asyncio.wait([task])
+        assert task.cancelled()
+        has_outcomes(f"{stream}{ttl}", outcome)
 
 
 @promise
@@ -132,15 +147,16 @@ async def l_nobody_can_undo_a_stop(stream: str) -> None:
 
 
 @promise
-async def a_loss_raises_only_what_the_cleanup_does_and_spares_a_shielded_one(stream: str) -> None:
+async def a_loss_interrupts_a_block_unless_its_cleanup_raises_and_spares_a_shielded_one(stream: str) -> None:
     may_end = asyncio.Event()
     cleanup = asyncio.create_task(may_end.wait())
-    async with aio.lead(stream):
-        ask(stream, "lose")
-        try:
-            await forever()
-        finally:
-            await asyncio.shield(cleanup)
+    with raises(LockError, "was lost"):
+        async with aio.lead(stream):
+            ask(stream, "lose")
+            try:
+                await forever()
+            finally:
+                await asyncio.shield(cleanup)
     may_end.set()
     assert await cleanup
     with raises(KeyError):
@@ -160,7 +176,8 @@ async def a_thread_that_is_left_behind_skips_jobs_and_ends_a_wait_with_held(stre
 
     may_end = threading.Event()
     try:
-        assert await aio.run_job(stream, lambda _: asyncio.to_thread(block), min_hold=0)
+        with raises(LockError, "has lost its lock"):
+            await aio.run_job(stream, lambda _: asyncio.to_thread(block), min_hold=0)
         assert not await aio.run_job(stream, partial(throw, Panic()), min_hold=0)
         with raises(LockError, "earlier work"):
             async with aio.lead(stream, wait=0.2):

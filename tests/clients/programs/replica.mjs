@@ -51,12 +51,15 @@ async function work(leadership) {
   }
 }
 
+/** @param {LockError} error */
+const describe = (error) => `job ${error.code === "interrupted" ? "interrupted" : "refused"}: ${error.message}`;
+
 console.log("ready");
 await once(process.stdin.resume(), "end");
 if (mode === "service") await leadUntilShutdown(stream, work, { ...options, restart: true });
 while (!shutdown.signal.aborted) {
   const run = runJob(stream, work, { ...options, minHoldMs: Number(process.env.MIN_HOLD_MS) });
-  await run.catch((error) => console.error(error instanceof LockError ? `job refused: ${error.message}` : error));
+  await run.catch((error) => console.error(error instanceof LockError ? describe(error) : error));
   await sleep(3000);
 }
 console.log("done");

@@ -83,7 +83,7 @@ while not shutdown.is_set():
     try:
         run_job(stream, work, ttl=ttl, min_hold=min_hold, watchdog=watchdog, shutdown=shutdown)
     except LockError as error:
-        print("job refused:", error, file=sys.stderr)
+        print("job interrupted:" if error.code == "interrupted" else "job refused:", error, file=sys.stderr)
     except KeyError:
         traceback.print_exc()
     time.sleep(3)

@@ -61,7 +61,7 @@ async def main(mode: str, stream: str, ttl: float) -> None:
         try:
             await run_job(stream, work, ttl=ttl, min_hold=min_hold, watchdog=watchdog, shutdown=shutdown)
         except LockError as error:
-            print("job refused:", error, file=sys.stderr)
+            print("job interrupted:" if error.code == "interrupted" else "job refused:", error, file=sys.stderr)
         except KeyError:
             traceback.print_exc()
         await asyncio.sleep(3)

@@ -2,7 +2,8 @@
 
 It grants each lock at once, unless the stream's name begins with:
 
-- `waits`: it never grants the lock.
+- `waits`: it grants the lock only on `GET /STREAM/grant`.
+- `slow`: it answers the first report of progress only after `GET /STREAM/resume`. `/STREAM/begins` lists those reports.
 - `once`: it grants only the first request.
 - `silent`: the store fails twice, for longer than a client waits for a line. Then it grants the lock.
 - `denied` or `wrong`: it refuses the first request with 401 or 400.
@@ -43,6 +44,10 @@ class Stub(BaseHTTPRequestHandler):
             latest[stream]({"event": "stopping", **TERM, "valid_ms": 1_200_000})
         elif action == "quit":
             latest[stream]({"event": "ended", **STOPPING})
+        elif action == "resume":
+            seen[stream, "resumed"].append("")
+        elif action == "grant":
+            latest[stream]({"event": "leading", **TERM})
         elif action == "lose":
             latest[stream]({"event": "ended", "status": 409, "code": "expired", "detail": "too late"})
         self.answer(200, "".join(f"{each}," for each in seen[stream, action]))
@@ -57,6 +62,10 @@ class Stub(BaseHTTPRequestHandler):
             seen[stream, "kinds"].append(self.headers.get("Leasewarden-Kind", "none"))
         elif "age_ms" in body:
             seen[stream, "progress"].append("")
+        elif action == "progress":
+            seen[stream, "begins"].append("")
+            while stream.startswith("slow") and not seen[stream, "resumed"]:
+                time.sleep(0.02)
         elif action in ("outcome", "end"):
             seen[stream, "outcomes"].append(f"{body['outcome']} {body.get('message', '')}".strip())
         tries = len(seen[stream, "bodies"])

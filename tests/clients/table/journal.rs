@@ -1,6 +1,12 @@
 //! The file to which the work of both replicas appends `TOKEN REPLICA WORD [ID]`. Its order is that of time, so it needs no clock.
 
-use std::{collections::BTreeSet, fs, path::PathBuf, time::Duration};
+use std::{
+    collections::BTreeSet,
+    fs::{self, File},
+    io::Write,
+    path::PathBuf,
+    time::Duration,
+};
 
 use leasewarden_harness::eventually_within;
 use tempfile::TempDir;
@@ -17,21 +23,43 @@ pub(super) struct Entry {
     id: Option<u32>,
 }
 
-pub(super) struct Journal(TempDir);
+pub(super) struct Journal {
+    folder: TempDir,
+    name: String,
+}
 
 impl Journal {
     pub(super) fn new() -> Self {
-        let journal = Self(tempfile::tempdir().unwrap());
+        Self::named("journal")
+    }
+
+    pub(super) fn named(name: &str) -> Self {
+        let journal = Self {
+            folder: tempfile::tempdir().unwrap(),
+            name: name.to_owned(),
+        };
         fs::write(journal.path(), "").unwrap();
         journal
     }
 
     pub(super) fn path(&self) -> PathBuf {
-        self.0.path().join("journal")
+        self.folder.path().join(&self.name)
     }
 
-    /// Fails if work has overlapped: a run has written after a later one has begun.
+    /// Appends an entry of the test itself.
+    pub(super) fn note(&self, word: &str) {
+        let mut file = File::options().append(true).open(self.path()).unwrap();
+        file.write_all(format!("0 test {word}\n").as_bytes()).unwrap();
+    }
+
+    /// Fails if work has overlapped.
     pub(super) fn entries(&self) -> Vec<Entry> {
+        let entries = self.unchecked_entries();
+        assert_eq!(overlap(&entries), None);
+        entries
+    }
+
+    pub(super) fn unchecked_entries(&self) -> Vec<Entry> {
         let text = fs::read_to_string(self.path()).unwrap();
         let lines = text.split_inclusive('\n').filter(|line| line.ends_with('\n'));
         let parse = |line: &str| {
@@ -43,16 +71,7 @@ impl Journal {
                 id: words.get(3).map(|id| id.parse().unwrap()),
             }
         };
-        let entries: Vec<_> = lines.map(parse).collect();
-        for (earlier, later) in entries.iter().zip(entries.iter().skip(1)) {
-            let is_in_order = if later.word == "begins" {
-                later.token > earlier.token
-            } else {
-                (later.token, &later.replica) == (earlier.token, &earlier.replica)
-            };
-            assert!(is_in_order, "work has overlapped: {later:?} follows {earlier:?}");
-        }
-        entries
+        lines.map(parse).collect()
     }
 
     /// Waits for such an entry.
@@ -86,13 +105,26 @@ impl Journal {
     }
 }
 
+/// Describes the first entry that a run has written after a later one has begun.
+pub(super) fn overlap(entries: &[Entry]) -> Option<String> {
+    let mut pairs = entries.iter().zip(entries.iter().skip(1));
+    pairs.find_map(|(earlier, later)| {
+        let is_in_order = if later.word == "begins" {
+            later.token > earlier.token
+        } else {
+            (later.token, &later.replica) == (earlier.token, &earlier.replica)
+        };
+        (!is_in_order).then(|| format!("work has overlapped: {later:?} follows {earlier:?}"))
+    })
+}
+
 impl Drop for Journal {
     fn drop(&mut self) {
         if std::thread::panicking() {
             let text = fs::read_to_string(self.path()).unwrap_or_default();
             let mut lines: Vec<_> = text.lines().collect();
             lines.dedup();
-            eprintln!("--- the journal, without repeated lines\n{}", lines.join("\n"));
+            eprintln!("--- {}, without repeated lines\n{}", self.name, lines.join("\n"));
         }
     }
 }

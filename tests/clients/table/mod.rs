@@ -3,9 +3,12 @@
 
 mod input;
 mod journal;
+mod mix;
 mod pairs;
 mod replica;
 mod scenario;
+
+use crate::client::Client;
 
 macro_rules! factors {
     ($($factor:ident { $($(#[$doc:meta])* $value:ident),* $(,)? })*) => {$(
@@ -49,6 +52,14 @@ factors! {
         Pause,
         /// The leader's program gets SIGTERM.
         Sigterm,
+    }
+}
+
+impl Language {
+    /// Takes the names of a program in Python, asyncio, Node.js, Java and bash.
+    fn client(self, programs: [&'static str; 5]) -> Client {
+        let language = ["python", "python", "node", "java", "bash"][self as usize];
+        Client::new(language, programs[self as usize], None)
     }
 }
 

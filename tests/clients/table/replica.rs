@@ -14,12 +14,20 @@ use leasewarden_faultproxy::FaultProxy;
 use leasewarden_harness::{LIMIT, Process, Signal, Store, built, eventually_within, free_port};
 
 use super::{
-    Language, Row, Watchdog,
+    Row, Watchdog,
     input::Input,
     journal::Journal,
     scenario::{HOLD, WATCHDOG},
 };
 use crate::client::{Client, Program};
+
+pub(super) const PROGRAMS: [&str; 5] = [
+    "replica.py",
+    "replica_asyncio.py",
+    "replica.mjs",
+    "Replica",
+    "replica.sh",
+];
 
 pub(super) struct Replica {
     pub(super) program: Program,
@@ -28,17 +36,6 @@ pub(super) struct Replica {
 }
 
 impl Replica {
-    pub(super) fn client(language: Language) -> Client {
-        let (language, program) = match language {
-            Language::Python => ("python", "replica.py"),
-            Language::Asyncio => ("python", "replica_asyncio.py"),
-            Language::Node => ("node", "replica.mjs"),
-            Language::Java => ("java", "Replica"),
-            Language::Bash => ("bash", "replica.sh"),
-        };
-        Client::new(language, program, None)
-    }
-
     pub(super) async fn start(
         name: &str,
         row: Row,

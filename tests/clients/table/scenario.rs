@@ -1,6 +1,6 @@
 //! Runs one row. The replica `one` leads, `two` stands by, and then the event happens. Each row checks that:
 //!
-//! 1. work never overlaps, which each look at the journal checks, and a job runs twice within its hold only after a warning;
+//! 1. work never overlaps, which each look at the journal checks, and a job runs twice within its hold only after a pause;
 //! 2. the work resumes;
 //! 3. a failure shows in the log and in the status, and nothing else does.
 //!
@@ -13,7 +13,10 @@ use leasewarden_harness::{Redis, Signal, Store, eventually, output};
 use tokio::time::sleep;
 
 use super::{
-    Event, Language, Locks, Manner, Row, Watchdog, Work, input::Input, journal::Journal, replica::Replica,
+    Event, Language, Locks, Manner, Row, Watchdog, Work,
+    input::Input,
+    journal::Journal,
+    replica::{PROGRAMS, Replica},
 };
 use crate::client::LONG;
 
@@ -22,7 +25,7 @@ pub(super) const HOLD: Duration = Duration::from_secs(60);
 /// Longer than the time between two renewals, and than the first try of a job.
 const SILENCE: Duration = Duration::from_secs(16);
 /// In this time, a job is due on each replica, and a standby has asked for the lock.
-const TURN: Duration = Duration::from_secs(4);
+pub(super) const TURN: Duration = Duration::from_secs(4);
 
 /// No log has one of these, unless its work has raised an error.
 const ERRORS: [&str; 3] = ["has failed", "Traceback", "\tat "];
@@ -58,6 +61,9 @@ impl Row {
     fn failure(self) -> Option<&'static str> {
         if self.loses_lock() {
             return Some("one did not renew the lock in time");
+        }
+        if (self.work, self.event) == (Work::Job, Event::Sigterm) && !self.fails_with_error() {
+            return Some("interrupted by a shutdown");
         }
         self.fails_with_error().then_some(match self.language {
             _ if self.work == Work::Follower => "handler",
@@ -127,7 +133,7 @@ pub(super) async fn run(row: Row) {
 
 impl Scene {
     async fn start(row: Row) -> Self {
-        let client = Replica::client(row.language);
+        let client = row.language.client(PROGRAMS);
         let (store, redis) = match row.locks {
             Locks::Leases => (Store::kubernetes().await, None),
             Locks::File => (Store::file(), None),
@@ -233,13 +239,7 @@ impl Scene {
             .gets("another run begins", |entry| entry.token > first)
             .await;
         if row.work == Work::Job && self.began.elapsed() < HOLD {
-            let is_allowed = row.loses_lock() || row.event == Event::Pause;
-            assert!(is_allowed, "the job has run twice within its hold");
-            eventually("the log warns that the job may run again", async || {
-                let log = self.one.log();
-                log.contains("run again") || log.contains("run the job again")
-            })
-            .await;
+            assert!(row.event == Event::Pause, "the job has run twice within its hold");
         }
         // If the first run still waited, it would now write beside the second.
         self.input.set_quiet(false);

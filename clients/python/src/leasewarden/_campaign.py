@@ -11,11 +11,11 @@ import socket
 from collections.abc import Callable, Iterator
 from contextlib import closing, suppress
 from http.client import HTTPConnection, HTTPException
-from threading import Event, Lock, Thread
-from typing import Protocol
+from threading import Event, Lock, Thread, current_thread, main_thread
+from typing import NoReturn, Protocol
 
 from ._clock import monotonic
-from ._endings import Cancelled
+from ._endings import Cancelled, is_shutdown
 from ._options import Options, warn_once
 from ._reports import DEADLINE, Reports
 from ._server import Json, LockError, Server
@@ -23,8 +23,13 @@ from ._server import Json, LockError, Server
 RETRY_PAUSE = 1
 # A plain lock logs a wait that is longer.
 QUIET_WAIT = 2
+# Python runs signal handlers only in the main thread, and does not wake that if another thread has got the signal.
+# That happens after Ctrl-Z, for example. So the main thread never sleeps for longer than this.
+SIGNAL_CHECK = 0.5
 # The server sends a line at least every 5 s. After this time without one, a standby connects again.
 _SILENCE = 15
+# A job with a short hold still waits this long for the server's first line.
+_SHORTEST_SILENCE = 2
 # A lock that was lost before we read of it, or a server that is away, perhaps behind a gateway.
 _PASSING = {409, 502, 503, 504}
 NO_CLEAR = "`stopping` and `lost` stay set, so `clear` does nothing. Use an event of your own"
@@ -39,10 +44,18 @@ class Flag(Protocol):
 
 
 class _Latch(Event):
-    """Otherwise one part of the work could hide the end of the leadership from the others."""
-
     def clear(self) -> None:
+        """Otherwise one part of the work could hide the end of the leadership from the others."""
         warn_once(NO_CLEAR)
+
+    def wait(self, timeout: float | None = None) -> bool:
+        if current_thread() is not main_thread():
+            return super().wait(timeout)
+        end = math.inf if timeout is None else monotonic() + timeout
+        while not super().wait(min(end - monotonic(), SIGNAL_CHECK)):
+            if monotonic() >= end:
+                return False
+        return True
 
 
 class Campaign:
@@ -50,22 +63,31 @@ class Campaign:
 
     def __init__(self, options: Options, shutdown: Flag | None, notify: Callable[[], None] = lambda: None) -> None:
         self.stream, self._url, self._body = options.stream, options.url, options.body
-        self._kind: str | None = options.kind
+        self.ttl, self._kind = options.ttl, options.kind
         self._deadline = None if options.wait is None else monotonic() + options.wait
+        # A server that has stood still may read a job's request after the hold of the same run has ended.
+        is_due_once = options.wait == 0 and options.min_hold > 0
+        self._first_silence = min(max(options.min_hold / 2, _SHORTEST_SILENCE), _SILENCE) if is_due_once else _SILENCE
         self.reports = Reports(self.stream, self._url)
-        self.decided, self.stopping, self.lost, self._closed = Event(), _Latch(), _Latch(), Event()
-        self.was_lost = False
-        # The server's request to stop cannot cut a job or a plain lock short while the work has no way to know of it.
-        self.excuses_stop = options.kind is not None
+        self.decided, self.stopping, self.lost, self._closed = _Latch(), _Latch(), _Latch(), Event()
+        # A request to stop cannot cut the work short while the work has no way to know of it.
+        self.may_see_stop = False
+        # Whether the work has ever asked if it still leads.
+        self.has_asked = False
+        # The caller's cancellation may be raised after work that has returned by itself.
+        self.has_returned = False
+        self.is_refused = False
+        self._is_nested = self._is_shut_down = self._was_lost = self._was_stopped = False
         self._shutdown, self._notify = shutdown, notify
         self._outcome: int | Exception = Cancelled()
         self._until = 0.0
         self._until_lock = Lock()
+        # Either the wait ends or the work begins. `_until` stays 0 unless the work begins.
+        self._begin_lock = Lock()
         self._socket: socket.socket | None = None
 
     def start(self, *, is_nested: bool) -> None:
-        if self._kind and is_nested:
-            self._kind = "nested"
+        self._is_nested = is_nested
         if self.is_shut_down():
             raise Cancelled
         _open.add(self)
@@ -88,20 +110,47 @@ class Campaign:
     def is_valid(self) -> bool:
         return not self.stopping.is_set() and not self.is_shut_down() and self.remaining() > 0
 
-    def ask_to_stop(self) -> None:
-        """For a request from this program, rather than from the server."""
-        self.excuses_stop = False
+    def fail(self, message: str) -> None:
+        self.reports.fail(message)
+        self._set(self.stopping)
+
+    def refuse(self, mistake: Exception) -> NoReturn:
+        """For a mistake in the program, which `restart` would only repeat."""
+        self.is_refused = True
+        raise mistake
+
+    def shut_down(self) -> None:
+        """Ends the wait, or asks the work to stop, for a reason of this program rather than of the server."""
+        with self._begin_lock:
+            self._is_shut_down = True
+            # The first report of progress uses up a job's run, so after it the work must be called.
+            if not self._until:
+                self.decided.set()
         self._set(self.stopping)
 
     def end(self, error: BaseException | None) -> None:
         """Notes the outcome, and tells the work that it no longer leads. The lock stays held until `close`."""
-        self.was_lost = self._until > 0 and not self.remaining()
-        if self.was_lost and not self.lost.is_set():
+        with self._begin_lock:
+            if self._until:
+                self._settle(None if self.has_returned else error)
+            self._set(self.lost, self.stopping)
+
+    def _settle(self, error: BaseException | None) -> None:
+        self._was_lost = not self.remaining()
+        if self._was_lost and not self.lost.is_set():
             # This process was paused, and the work has noticed the end before the thread that reads the lines.
             _log.warning("no longer leading %r: the lock was not renewed in time", self.stream)
-        is_excused = error is None and self.excuses_stop and not self.is_shut_down() and self.remaining() > 0
-        self.reports.settle(error, is_valid=is_excused or self.is_valid(), is_lost=self.was_lost)
-        self._set(self.lost, self.stopping)
+        is_job = self._kind == "job"
+        if is_job and error is not None and is_shutdown(error):
+            self._is_shut_down = True
+        # The program must not go on after a plain lock if it is shutting down, as after a migration.
+        may_excuse = is_job or (self._kind == "lock" and not self.is_shut_down())
+        is_excused = may_excuse and error is None and not self.may_see_stop and not self._was_lost
+        self.reports.settle(error, is_valid=is_excused or self.is_valid(), is_lost=self._was_lost)
+        self._was_stopped = self.reports.is_stopped()
+        # After the server's request, only the server knows whether that was a shutdown or a pause.
+        if is_job and self._was_stopped and self.is_shut_down():
+            self.reports.fail("interrupted by a shutdown")
 
     def log_wait(self) -> None:
         """A warning, because a program that is starting has often not set up its log yet."""
@@ -110,15 +159,17 @@ class Campaign:
 
     def check_complete(self) -> None:
         """Raises unless the work was free to run to its end. Call it after `end`."""
-        if self.was_lost:
-            event = "was lost"
-        elif self.reports.failure is not None:
+        is_job = self._kind == "job"
+        if self._was_lost:
+            event = "has lost its lock" if is_job else "was lost"
+        elif self._was_stopped:
+            event = "was stopped" if is_job else "was released after a request to stop"
+        elif self.reports.failure is not None and not is_job:
             event = f"was released after a failure ({self.reports.failure})"
-        elif self.reports.is_stopped():
-            event = "was released after a request to stop"
         else:
             return
-        detail = f"the lock {self.stream!r} {event}, so its work may be unfinished. Check that before you repeat it"
+        subject, repeat = ("job", "let it run again") if is_job else ("lock", "repeat it")
+        detail = f"the {subject} {self.stream!r} {event}, so its work may be unfinished. Check that before you {repeat}"
         raise LockError({"status": 409, "code": "interrupted", "detail": detail})
 
     def check_held(self) -> None:
@@ -160,7 +211,7 @@ class Campaign:
         self.reports = Reports(self.stream, self._url)
         self.stopping = self.lost = self._closed = _Latch()
         self.lost.set()
-        self._until = 0
+        self._until, self._begin_lock, self._was_stopped = 0, Lock(), True
 
     def _set(self, *events: Event) -> None:
         for event in events:
@@ -168,14 +219,13 @@ class Campaign:
         self._notify()
 
     def is_shut_down(self) -> bool:
-        return self._shutdown is not None and self._shutdown.is_set()
+        return self._is_shut_down or (self._shutdown is not None and self._shutdown.is_set())
 
     def _relay_shutdown(self) -> None:
         # A thread cannot wait for two events at once.
         while not self.stopping.wait(0.1):
             if self.is_shut_down():
-                self.ask_to_stop()
-                self._set(self.decided)
+                self.shut_down()
 
     def time_left(self) -> float:
         return math.inf if self._deadline is None else max(0, self._deadline - monotonic())
@@ -185,14 +235,16 @@ class Campaign:
 
     def _run(self) -> None:
         stream, reported = self.stream, None
+        kind = "nested" if self._kind and self._is_nested else self._kind
         try:
             while not self._closed.is_set():
-                server = Server(self._url)
+                server, answer_by = Server(self._url), monotonic() + self._first_silence
                 try:
-                    with closing(server.connect(_SILENCE)) as connection:
+                    with closing(server.connect(self._first_silence)) as connection:
                         self._socket = connection.sock
                         if not self._closed.is_set():
-                            self._lead(connection.sock, _terms(server, connection, stream, self._request(), self._kind))
+                            terms = _terms(server, connection, stream, self._request(), kind, answer_by)
+                            self._lead(connection.sock, terms)
                 except (OSError, HTTPException, LockError) as error:
                     if isinstance(error, LockError) and (error.status not in _PASSING or not self.time_left()):
                         raise
@@ -214,16 +266,25 @@ class Campaign:
             if self.time_left():
                 return
             raise LockError({"status": 503, "code": "stopping", "detail": "asked to stop before the work began"})
-        self._until, self.reports.instance = until, line["instance"]
-        # If the wait has just ended, `close` may have missed the instance, and sends no outcome.
-        if not self.lost.is_set():
-            self.reports.begin(line.get("progress_ms"), self.remaining())
+        with self._begin_lock:
+            self.reports.instance = line["instance"]
+            if not self.lost.is_set() and not self.is_shut_down():
+                self._until = until
+        if self._until:
+            self._hold(connection, line, terms)
+        else:
+            # The server has heard of no progress, so a job leaves no hold, and another replica can run it.
+            self._set(self.decided)
+        self._closed.wait()
+
+    def _hold(self, connection: socket.socket, line: Json, terms: Iterator[tuple[Json, float]]) -> None:
+        self.reports.begin(line.get("progress_ms"), self.remaining())
         _log.info("leading %r with the token %s", self.stream, line["token"])
         self._outcome = line["token"]
         self._set(self.decided)
         try:
             while True:
-                connection.settimeout(max(self._until - monotonic(), 0.001))
+                _set_deadline(connection, self._until)
                 line, until = next(terms)
                 with self._until_lock:
                     # This process was paused. The work may have seen the end, so the leadership must not come back.
@@ -237,24 +298,32 @@ class Campaign:
             self._set(self.lost, self.stopping)
             if not is_released:
                 _log.warning("no longer leading %r: %r", self.stream, error)
-        self._closed.wait()
 
 
 def _warn_of_retry(server: Server, stream: str, reason: str) -> None:
     _log.warning("cannot lead %r through %s: %s. Trying again", stream, server.url, reason)
 
 
+def _set_deadline(connection: socket.socket, deadline: float) -> None:
+    connection.settimeout(max(deadline - monotonic(), 0.001))
+
+
 def _terms(
-    server: Server, connection: HTTPConnection, stream: str, options: Json, kind: str | None
+    server: Server, connection: HTTPConnection, stream: str, options: Json, kind: str | None, answer_by: float
 ) -> Iterator[tuple[Json, float]]:
     """Yields each line that grants the lock, and the end of its validity. Ends only with an error."""
-    asked, is_outage = monotonic(), False
+    asked, is_outage, is_first, sock = monotonic(), False, True, connection.sock
     headers = {"Leasewarden-Reports": "outcome"} | ({"Leasewarden-Kind": kind} if kind else {})
+    _set_deadline(sock, answer_by)
     reply = server.post(connection, stream, "lead", options, headers)
+    _set_deadline(sock, answer_by)
     while (text := reply.readline()).endswith(b"\n"):
         line = server.parse(text, "event")
         if line["event"] == "ended":
             raise LockError(line)
+        if is_first:
+            is_first = False
+            sock.settimeout(_SILENCE)
         if line["event"] == "waiting":
             # Once for each outage of the store. The detail may have times, and so differ in each line.
             if "detail" in line and not is_outage:

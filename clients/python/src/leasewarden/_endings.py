@@ -4,7 +4,9 @@ To derive from `BaseException` alone makes an error neither of the two: PyO3 rai
 """
 
 import builtins
+import signal
 import sys
+from traceback import walk_tb
 
 # A handler of SIGINT or SIGTERM passes these to `sys.exit`.
 _SIGNAL_CODES = (130, 143)
@@ -23,6 +25,17 @@ def is_failure(error: BaseException, *, is_valid: bool) -> bool:
             if part.code and part.code not in _SIGNAL_CODES:
                 return True
         elif not isinstance(part, Cancelled) and (not _is_interrupt(part) or (is_valid and _is_stray(part))):
+            return True
+    return False
+
+
+def is_shutdown(error: BaseException) -> bool:
+    """Whether the program itself has cut the work short. Work that is done may also call `sys.exit(0)`."""
+    for part in _parts(error):
+        if isinstance(part, SystemExit):
+            if part.code in _SIGNAL_CODES or _is_from_signal_handler(part):
+                return True
+        elif isinstance(part, Cancelled) or must_pass(part):
             return True
     return False
 
@@ -48,6 +61,11 @@ def _parts(error: BaseException) -> list[BaseException]:
 
 def _is_interrupt(error: BaseException) -> bool:
     return not isinstance(error, Exception) and any(kind.__name__ in _INTERRUPTS for kind in type(error).__mro__)
+
+
+def _is_from_signal_handler(error: BaseException) -> bool:
+    handlers = [getattr(signal.getsignal(number), "__code__", None) for number in signal.valid_signals()]
+    return any(frame.f_code in handlers for frame, _ in walk_tb(error.__traceback__))
 
 
 def _is_stray(error: BaseException) -> bool:

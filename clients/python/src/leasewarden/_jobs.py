@@ -64,6 +64,13 @@ class Jobs:
         return next((job for job in self._unfinished.copy() if not job.done()), None)
 
 
+def track(job: Future[Any], loop: asyncio.AbstractEventLoop | None = None) -> asyncio.Future[Any]:
+    """Keeps the current task's locks until the job has ended. Returns a future to await."""
+    for jobs in _open():
+        jobs.add(job)
+    return asyncio.wrap_future(job, loop=loop)
+
+
 def _open() -> list[Jobs]:
     return [jobs for jobs in _current.get() if jobs.is_open]
 
@@ -87,11 +94,8 @@ def _wrap(loop: asyncio.AbstractEventLoop) -> None:
         return job
 
     def run_in_executor(executor: Executor | None, func: Callable[..., Any], *args: Any) -> asyncio.Future[Any]:
-        if not (owners := _open()):
+        if not _open():
             return original(executor, func, *args)
-        job = submit_to_default(func, *args) if executor is None else executor.submit(func, *args)
-        for jobs in owners:
-            jobs.add(job)
-        return asyncio.wrap_future(job, loop=loop)
+        return track(submit_to_default(func, *args) if executor is None else executor.submit(func, *args), loop)
 
     loop.run_in_executor = run_in_executor  # type: ignore[assignment, method-assign]

@@ -11,7 +11,8 @@ from ._campaign import QUIET_WAIT, Campaign
 from ._endings import disguised
 from ._lock_objects import Lock
 from ._nesting import is_nested, note_hold, refuse_nesting
-from ._options import Options, Seconds, check_work, must_enter, warn_if_unfinished, warn_once
+from ._options import Options, Seconds, check_work, must_enter, warn_once
+from ._results import wait_for_result
 from ._turns import Run, Turns
 
 _IS_ASYNC = "work is an async function, which would never run here. Use the function of this name in `leasewarden.aio`"
@@ -27,13 +28,15 @@ class BaseLeadership:
 
     def is_valid(self) -> bool:
         """Whether to go on: you lead, and nobody has asked you to stop."""
+        self._campaign.has_asked = True
         if self._campaign.is_valid():
             return True
-        self._campaign.excuses_stop = False
+        self._campaign.may_see_stop = True
         return False
 
     def remaining(self) -> float:
         """For how many seconds you still lead without a renewal, also after a request to stop. 0 after a loss."""
+        self._campaign.has_asked = True
         return self._campaign.remaining()
 
     def progress(self) -> None:
@@ -42,8 +45,7 @@ class BaseLeadership:
 
     def fail(self, message: str) -> None:
         """Says that the work has failed, and sets `stopping`. Everybody who may read the lock can read `message`."""
-        self._campaign.reports.fail(message)
-        self._campaign.ask_to_stop()
+        self._campaign.fail(message)
 
 
 class Leadership(BaseLeadership):
@@ -55,12 +57,13 @@ class Leadership(BaseLeadership):
     @property
     def stopping(self) -> Event:
         """Set when you should finish your work: the server asks for it, `shutdown` is set, or the lock is lost."""
-        self._campaign.excuses_stop = False
+        self._campaign.has_asked = self._campaign.may_see_stop = True
         return self._campaign.stopping
 
     @property
     def lost(self) -> Event:
         """Set when you no longer lead. Stop at once."""
+        self._campaign.has_asked = True
         return self._campaign.lost
 
 
@@ -104,6 +107,7 @@ def lock(
     The server's request to stop counts only if `is_valid()` has returned false, or the block uses `stopping` at all.
     The lock is not reentrant: a thread that already holds it gets the code "held" at once.
     You can reuse the result, share it between threads, and decorate a plain function with it.
+    If that function returns a future, or a list, tuple or set of them, the call waits for them and raises their errors.
     """
     options = Options(name, ttl, watchdog=watchdog, wait=wait, shutdown=shutdown, url=url, kind="lock")
     return must_enter(Lock(options, lambda: _lock(options, shutdown)), options, "with")
@@ -121,7 +125,7 @@ def _lock(options: Options, shutdown: Event | None) -> Iterator[Leadership]:
 
 def lead_until_shutdown(
     stream: str,
-    work: Callable[[Leadership], None],
+    work: Callable[[Leadership], object],
     ttl: Seconds = 15,
     *,
     watchdog: Seconds | None = None,
@@ -133,13 +137,15 @@ def lead_until_shutdown(
     """Calls `work` each time this process leads, until `shutdown` is set or `work` raises an exception.
 
     With `restart`, an exception is logged, and this process competes again after a pause.
+    If the first call of `work` returns within a second, and has never asked whether it still leads, it has probably
+    left something running. Without a `min_hold`, this then raises a `RuntimeError`, also with `restart`.
     """
     options = Options(stream, ttl, watchdog=watchdog, min_hold=min_hold, shutdown=shutdown, url=url)
     _check_plain(work)
     turns = Turns(options, restart, shutdown)
     while not shutdown.is_set():
         with turns.next(), _lead(options, shutdown) as leadership:
-            turns.begin()
+            turns.begin(leadership._campaign)
             _call(work, leadership)
             turns.returned(leadership._campaign)
         for step in turns.rest():
@@ -161,8 +167,9 @@ def run_job(
     Call this from the scheduler of each replica. Choose a `min_hold` of about half the time between two runs.
     An exception of `work` is reported as a failure, and raised. If the server cannot tell, this raises `LockError`.
     Setting `shutdown` asks the work to stop, and skips later runs.
-    If the job is stopped or loses its lock, this logs a warning, and still returns true.
-    As in `lock`, the server's request to stop counts only if the work can have seen it.
+    If the job loses its lock or sees a request to stop, this raises a `LockError` with the code "interrupted".
+    It has seen the request if `is_valid()` has returned false, or if it uses `stopping` at all.
+    An interrupted run counts as a failure, except after a pause or a transfer.
     """
     options = Options(stream, ttl, watchdog=watchdog, wait=0, min_hold=min_hold, shutdown=shutdown, url=url, kind="job")
     _check_plain(work)
@@ -210,5 +217,5 @@ def _call(work: Callable[[Leadership], object], leadership: Leadership) -> None:
     # A lambda or a decorator hides an async function until it is called.
     if inspect.iscoroutine(result):
         result.close()
-        raise TypeError(_IS_ASYNC)
-    warn_if_unfinished(leadership.stream, result)
+        leadership._campaign.refuse(TypeError(_IS_ASYNC))
+    wait_for_result(leadership._campaign, result, reaches_caller=False)

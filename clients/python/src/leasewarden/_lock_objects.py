@@ -12,11 +12,15 @@ from functools import wraps
 from typing import TYPE_CHECKING, Any, Generic, NoReturn, ParamSpec, TypeVar
 
 from ._endings import Cancelled
-from ._options import Options, warn_if_unfinished
+from ._options import Options
+from ._results import await_result, wait_for_result
 from ._server import LockError
 
+if TYPE_CHECKING:
+    from ._leadership import BaseLeadership
+
 _Block = TypeVar("_Block")
-_Held = TypeVar("_Held")
+_Held = TypeVar("_Held", bound="BaseLeadership")
 _Result = TypeVar("_Result")
 _Arguments = ParamSpec("_Arguments")
 
@@ -52,8 +56,13 @@ class _Reusable(Generic[_Block]):
         if _is_generator(function):
             raise TypeError(_IS_GENERATOR)
 
-    # Type checkers must still report this mistake.
+    # Type checkers must still report these mistakes.
     if not TYPE_CHECKING:
+
+        def __bool__(self) -> NoReturn:
+            self._options.is_entered = True
+            usage = self._usage.format(self._call)
+            raise TypeError(f"`if` does not take a lock. Use `{usage} as leadership`. To try once, pass wait=0")
 
         def __getattr__(self, name: str) -> NoReturn:
             # `copy` asks for attributes before `__init__` has run.
@@ -82,9 +91,10 @@ class Lock(_Reusable[AbstractContextManager[_Held]]):
 
         @wraps(function)
         def locked(*args: _Arguments.args, **kwargs: _Arguments.kwargs) -> _Result:
-            with self._new_block():
+            with self._new_block() as leadership:
                 result = function(*args, **kwargs)
                 self._check_has_run(function, result)
+                wait_for_result(leadership._campaign, result, reaches_caller=True)
                 return result
 
         return locked
@@ -98,7 +108,6 @@ class Lock(_Reusable[AbstractContextManager[_Held]]):
         is_manager = isinstance(result, AbstractContextManager | AbstractAsyncContextManager)
         if (is_lazy or is_manager) and _is_generator(inspect.unwrap(function)):
             raise TypeError(_IS_GENERATOR)
-        warn_if_unfinished(self._options.stream, result)
 
     if not TYPE_CHECKING:
 
@@ -119,9 +128,8 @@ class AsyncLock(_Reusable[AbstractAsyncContextManager[_Held]]):
             self._refuse_overlap()
         return leadership
 
-    async def __aexit__(self, *error: Any) -> bool | None:
-        """The block of `lead` swallows the cancellation that a loss has caused."""
-        return await self._leave().__aexit__(*error)
+    async def __aexit__(self, *error: Any) -> None:
+        await self._leave().__aexit__(*error)
 
     def __call__(
         self, function: Callable[_Arguments, Awaitable[_Result]]
@@ -133,9 +141,9 @@ class AsyncLock(_Reusable[AbstractAsyncContextManager[_Held]]):
 
         @wraps(function)
         async def locked(*args: _Arguments.args, **kwargs: _Arguments.kwargs) -> _Result:
-            async with self._new_block():
+            async with self._new_block() as leadership:
                 result = await function(*args, **kwargs)
-                warn_if_unfinished(self._options.stream, result)
+                await await_result(leadership._campaign, result, reaches_caller=True)
                 return result
 
         return locked

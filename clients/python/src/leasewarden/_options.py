@@ -3,10 +3,8 @@
 import inspect
 import logging
 import math
-import sys
 import weakref
 from collections.abc import Callable
-from concurrent.futures import Future
 from contextlib import suppress
 from datetime import timedelta
 from decimal import Decimal
@@ -75,7 +73,7 @@ class Options:
             raise TypeError(f"shutdown must be an Event, but is {shutdown!r}")
         parse_url(url)
         self.stream, self.url = stream, url
-        # None for a service, whose lock the server may give to another replica after a request to stop.
+        # None for a service.
         self.kind = kind
         self.is_entered = False
         self.wait = None if wait is None else milliseconds("wait", wait) / 1000
@@ -86,7 +84,7 @@ class Options:
                 raise ValueError(f"watchdog must be at least 0.1 seconds, or None, but is {watchdog!r}")
         if min_hold_ms := milliseconds("min_hold", min_hold):
             self.body["min_hold_ms"] = min_hold_ms
-        self.has_min_hold = min_hold_ms > 0
+        self.min_hold = min_hold_ms / 1000
         self.body["ttl_ms"] = milliseconds("ttl", ttl)
         self.ttl: float = self.body["ttl_ms"] / 1000
         if not self.ttl:
@@ -114,17 +112,3 @@ def check_work(work: Callable[..., object]) -> None:
             inspect.signature(work, follow_wrapped=False).bind(None)
     except TypeError as error:
         raise TypeError(f"work must take one argument, the leadership: {error}") from None
-
-
-def warn_if_unfinished(stream: str, result: object) -> None:
-    """Warns of a result that runs after the release. It is no error, because the function may have done its work."""
-    asyncio = sys.modules.get("asyncio")
-    if inspect.isgenerator(result) or inspect.isasyncgen(result):
-        kind, advice = "generator", "Iterate over it"
-    elif inspect.iscoroutine(result):
-        kind, advice = "coroutine", "Await it"
-    elif isinstance(result, (Future, asyncio.Future if asyncio else Future)) and not result.done():
-        kind, advice = "future", "Wait for it"
-    else:
-        return
-    warn_once(f"the lock {stream!r} does not cover the {kind} that its function returns. {advice} before you return")

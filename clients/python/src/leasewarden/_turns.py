@@ -12,12 +12,18 @@ from ._options import Options, warn_once
 from ._server import LockError
 
 _LONGEST_PAUSE = 60
+# Work that returns sooner, without a look at its leadership, has only started something.
+_AT_ONCE = 1
+_KEEP_WORKING = (
+    "If it has started a scheduler, a thread or a task, wait for `leadership.stopping`, and stop that before you "
+    "return. If it does one step, repeat that `while leadership.is_valid()`. For a scheduled job, use `run_job`"
+)
 
 _log = logging.getLogger("leasewarden")
 
 
 class Run:
-    """One call of `run_job`. As a context manager, it swallows the errors that only mean that the job is skipped."""
+    """One call of `run_job`. It swallows the errors that mean a skipped run, and raises after an interrupted one."""
 
     def __init__(self) -> None:
         self._campaign: Campaign | None = None
@@ -32,11 +38,8 @@ class Run:
     def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> bool:
         if self._campaign is None:
             return isinstance(error, Cancelled) or (isinstance(error, LockError) and error.code == "held")
-        # The call returns true in both cases.
-        if self._campaign.was_lost:
-            _log.warning("the job %r has lost its lock, so it may be unfinished, or run again", self._campaign.stream)
-        elif self._campaign.reports.is_stopped():
-            _log.warning("the job %r was stopped, so it may be unfinished", self._campaign.stream)
+        if error is None:
+            self._campaign.check_complete()
         return False
 
     def begin(self, campaign: Campaign) -> None:
@@ -56,6 +59,8 @@ class Turns:
         self.is_cancelled = False
         self._options, self._shutdown = options, shutdown
         self._begun: float | None = None
+        self._campaign: Campaign | None = None
+        self._is_first = True
         self._backoff = 0.0
         self._pause = 0.0
 
@@ -78,8 +83,9 @@ class Turns:
             if not self._survives(error):
                 raise
 
-    def begin(self) -> None:
-        self._begun = monotonic()
+    def begin(self, campaign: Campaign) -> None:
+        self._is_first = self._campaign is None
+        self._begun, self._campaign = monotonic(), campaign
 
     def returned(self, campaign: Campaign) -> None:
         if campaign.reports.failure is not None:
@@ -89,18 +95,24 @@ class Turns:
         if campaign.is_valid():
             # Work that returns at once must not flood the store.
             self._pause = RETRY_PAUSE
-            if not self._options.has_min_hold:
-                warn_once(
-                    f"the work of {self._options.stream!r} has returned while this process leads, so each replica "
-                    "will run it in turn. If it has started a scheduler, a thread or a task, wait for "
-                    "`leadership.stopping`, and stop that before you return. For a scheduled job, use `run_job`"
-                )
+            if not self._options.min_hold:
+                self._object_to_return(campaign)
+
+    def _object_to_return(self, campaign: Campaign) -> None:
+        """Other work may be right: a consumer may return when its broker disconnects, or after each batch."""
+        event = f"the work of {self._options.stream!r} has returned"
+        is_quick = self._begun is not None and monotonic() - self._begun < _AT_ONCE
+        if self._is_first and is_quick and not campaign.has_asked:
+            campaign.fail("returned at once")
+            campaign.refuse(RuntimeError(f"{event} at once, which releases the lock. {_KEEP_WORKING}"))
+        warn_once(f"{event} while this process leads, so each replica will run it in turn. {_KEEP_WORKING}")
 
     def _survives(self, error: BaseException) -> bool:
         """Logs the error in either case, because nobody may ever ask a task or a thread pool for it."""
         stream, has_begun = self._options.stream, self._begun is not None
         event = f"the work of {stream!r} has failed" if has_begun else f"cannot lead {stream!r}"
-        is_mistake = not has_begun and isinstance(error, LockError) and error.status == 400
+        is_bad_request = not has_begun and isinstance(error, LockError) and error.status == 400
+        is_mistake = is_bad_request or (self._campaign is not None and self._campaign.is_refused)
         if self.restart and (self.is_cancelled or self._shutdown.is_set()):
             _log.error("%s during the shutdown", event, exc_info=error)
             return True
@@ -108,7 +120,7 @@ class Turns:
             self._pause = self._back_off()
             _log.error("%s. Competing again in %.1f s at the earliest", event, self._pause, exc_info=error)
             return True
-        advice = ". To compete again after a failure, pass restart=True" if has_begun else ""
+        advice = ". To compete again after a failure, pass restart=True" if has_begun and not is_mistake else ""
         _log.error("%s, so this process no longer competes%s", event, advice, exc_info=error)
         return False
 

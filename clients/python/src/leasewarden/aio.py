@@ -26,7 +26,7 @@ from contextlib import (
 )
 from functools import cached_property
 
-from ._campaign import NO_CLEAR, QUIET_WAIT, Campaign
+from ._campaign import NO_CLEAR, QUIET_WAIT, SIGNAL_CHECK, Campaign
 from ._cancellation import insistently
 from ._clock import monotonic
 from ._endings import disguised
@@ -34,7 +34,8 @@ from ._jobs import Jobs, is_left_behind
 from ._leadership import BaseLeadership
 from ._lock_objects import AsyncLock
 from ._nesting import is_nested, note_hold, refuse_nesting
-from ._options import Options, Seconds, check_work, must_enter, warn_if_unfinished, warn_once
+from ._options import Options, Seconds, check_work, must_enter, warn_once
+from ._results import await_result
 from ._server import LockError
 from ._turns import Run, Turns
 
@@ -61,14 +62,18 @@ class Leadership(BaseLeadership):
 
     def __init__(self, campaign: Campaign, stopping: asyncio.Event, lost: asyncio.Event) -> None:
         super().__init__(campaign)
-        self._stopping = stopping
-        self.lost = lost
-        self._is_cancelled = False
+        self._stopping, self._lost = stopping, lost
+        self._is_cancelled = self._is_cancelled_by_loss = False
 
     @cached_property
     def stopping(self) -> asyncio.Event:
-        self._campaign.excuses_stop = False
+        self._campaign.has_asked = self._campaign.may_see_stop = True
         return self._stopping
+
+    @cached_property
+    def lost(self) -> asyncio.Event:
+        self._campaign.has_asked = True
+        return self._lost
 
 
 Work = Callable[[Leadership], Awaitable[object]]
@@ -86,8 +91,8 @@ def lead(
 ) -> AsyncLock[Leadership]:
     """Waits until this process leads the stream. The end of the `async with` block releases the lock.
 
-    If the lock is lost, the block is cancelled, and your code goes on after it, without an exception.
-    If that code relies on the block's work, use `lock`.
+    If the lock is lost, the block is cancelled, and this raises a `LockError` with the code "interrupted".
+    A block that ends by itself raises no error, even after a request to stop. If you rely on its work, use `lock`.
     Failures, `watchdog`, `wait` and `min_hold` are as in `leasewarden.lead`.
     Setting `shutdown` ends the wait with `Cancelled`, or asks the work to stop. You can also cancel the task,
     which reaches the block at once.
@@ -103,6 +108,8 @@ async def _lead_block(options: Options, shutdown: asyncio.Event | None) -> Async
     async with _lead(options, shutdown) as leadership:
         with _until_lost(leadership):
             yield leadership
+    if leadership._is_cancelled_by_loss:
+        leadership._campaign.check_complete()
 
 
 def lock(
@@ -150,6 +157,7 @@ async def lead_until_shutdown(
     With `restart`, an exception is logged, and this process competes again after a pause.
     Cancelling the task sets `stopping`. The work then has a TTL to finish before it is cancelled too.
     A loss of the lock or a stall cancels the work at once. This process then competes again, also without `restart`.
+    Work that returns at once is an error, as in `leasewarden.lead_until_shutdown`.
     """
     try:
         options = Options(stream, ttl, watchdog=watchdog, min_hold=min_hold, shutdown=shutdown, url=url)
@@ -227,12 +235,17 @@ async def _lead(
         with suppress(RuntimeError):  # the loop is closed
             loop.call_soon_threadsafe(copy_events)
 
+    def wake_for_signals() -> None:
+        if not campaign.lost.is_set():
+            loop.call_later(SIGNAL_CHECK, wake_for_signals)
+
     campaign = Campaign(options, shutdown, notify)
     await _wait_for_earlier_work(options, campaign)
     jobs, is_held = Jobs(loop), False
     notice = loop.call_later(QUIET_WAIT, campaign.log_wait) if logs_wait else None
     try:
         campaign.start(is_nested=is_nested())
+        wake_for_signals()
         await decided.wait()
         note_hold(options, campaign)
         try:
@@ -273,11 +286,12 @@ def _until_lost(leadership: Leadership) -> Iterator[None]:
 
     async def cancel() -> None:
         nonlocal ours
-        await leadership.lost.wait()
+        await leadership._lost.wait()
         # Work that awaits `stopping` or `lost` wakes first, so that it can stop a scheduler or a task.
         await asyncio.sleep(0)
         while task and task.cancel():
             ours += 1
+            leadership._is_cancelled_by_loss = True
             if ours == _CANCELS_BEFORE_ERROR:
                 _log.error("the work of %r has lost its lock, but %s", leadership._campaign.stream, _IGNORES)
             await asyncio.sleep(_CANCEL_AGAIN)
@@ -298,7 +312,7 @@ async def _take_turns(options: Options, work: Work, turns: Turns, shutdown: asyn
     while not shutdown.is_set():
         with turns.next():
             async with _lead(options, shutdown) as leadership:
-                turns.begin()
+                turns.begin(leadership._campaign)
                 try:
                     await _supervise(work, leadership, options.ttl)
                 finally:
@@ -327,10 +341,10 @@ async def _supervise(work: Work, leadership: Leadership, ttl: float) -> None:
     async def run() -> None:
         try:
             if not inspect.isawaitable(result := work(leadership)):
-                raise TypeError(f"work is not an async function, so {_IS_PLAIN}")
+                leadership._campaign.refuse(TypeError(f"work is not an async function, so {_IS_PLAIN}"))
             with _until_lost(leadership):
-                returned = await (result if sys.version_info >= (3, 12) else insistently(result, leadership.lost))
-                warn_if_unfinished(leadership.stream, returned)
+                returned = await (result if sys.version_info >= (3, 12) else insistently(result, leadership._lost))
+                await await_result(leadership._campaign, returned, reaches_caller=False)
         except (SystemExit, KeyboardInterrupt) as error:
             # Out of a task, these would stop the event loop before the caller can handle them.
             exits.append(error)
@@ -342,16 +356,19 @@ async def _supervise(work: Work, leadership: Leadership, ttl: float) -> None:
         await asyncio.wait([task])
     except asyncio.CancelledError:
         leadership._is_cancelled = True
-        leadership._campaign.ask_to_stop()
+        leadership._campaign.shut_down()
         deadline = monotonic() + ttl
         with _anyio_shield():
             while not task.done() and monotonic() < deadline:
                 # Frameworks cancel a task more than once, which must not shorten the time to finish.
                 with suppress(asyncio.CancelledError):
                     await asyncio.wait([task], timeout=0.1)
+        # The end of `asyncio.run` cancels the work directly, and the work may swallow that.
+        is_undisturbed = task.done() and not getattr(task, "cancelling", lambda: 0)()
         task.cancel()
         await task
         if not exits:
+            leadership._campaign.has_returned = is_undisturbed
             raise
     try:
         task.result()

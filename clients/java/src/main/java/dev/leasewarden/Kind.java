@@ -6,7 +6,7 @@ import java.io.IOException;
 import java.net.http.HttpRequest;
 import java.util.Locale;
 
-/** The kind of work. After a request to stop, the server may give the lock of a service to another replica, but waits for the other kinds. */
+/** The kind of work. A service runs until it is asked to stop, and the other kinds end by themselves. */
 enum Kind {
     SERVICE, JOB, LOCK;
 
@@ -26,7 +26,7 @@ enum Kind {
 
     HttpRequest.Builder announce(HttpRequest.Builder request) {
         var outer = OUTER.get();
-        var isNested = outer != null && !outer.remaining().isZero();
+        var isNested = outer != null && !outer.timeLeft().isZero();
         return this == SERVICE ? request : request.header("Leasewarden-Kind", isNested ? "nested" : name().toLowerCase(Locale.ROOT));
     }
 }

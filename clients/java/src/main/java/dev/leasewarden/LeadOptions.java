@@ -15,6 +15,8 @@ import java.util.concurrent.ConcurrentHashMap;
 public final class LeadOptions {
     private static final Log LOG = new Log(Leasewarden.class);
     private static final Set<String> WARNINGS = ConcurrentHashMap.newKeySet();
+    /** A shorter TTL ends before its renewal arrives, and a shorter minimum hold before the other replicas have fired. */
+    private static final long SHORTEST_MILLIS = 500;
     private static final Duration LONGEST = Duration.ofDays(36_500);
 
     final Duration ttl;
@@ -37,12 +39,12 @@ public final class LeadOptions {
         return new LeadOptions(Duration.ofSeconds(15), null, null, null, false);
     }
 
-    /** How long the lock stays held if the server crashes. */
+    /** How long the lock stays held if the server crashes. At least 500 ms. */
     public LeadOptions ttl(Duration time) {
         if (Objects.requireNonNull(time, "ttl").getSeconds() >= 1000) {
             warnOnce("the ttl is " + time + ", so a takeover can take that long. Check its unit. The lock is renewed while your work runs");
         }
-        return new LeadOptions(checked("ttl", time, 1000), watchdog, wait, minHold, restart);
+        return new LeadOptions(checkedTtl("ttl", time), watchdog, wait, minHold, restart);
     }
 
     /** The leadership is lost if the work has not called {@link Leasewarden.Leadership#progress} for this long. Null means never. */
@@ -58,9 +60,9 @@ public final class LeadOptions {
         return new LeadOptions(ttl, watchdog, checked("waitAtMost", time, 100), minHold, restart);
     }
 
-    /** The lock stays held for at least this long, even if the work ends sooner. */
+    /** The lock stays held for at least this long, even if the work ends sooner. Zero, or at least 500 ms. */
     public LeadOptions minHold(Duration time) {
-        return new LeadOptions(ttl, watchdog, wait, checked("minHold", time, 500), restart);
+        return new LeadOptions(ttl, watchdog, wait, atLeast("minHold", time, SHORTEST_MILLIS), restart);
     }
 
     /** Lets {@code leadUntilShutdown} log an exception, and compete again after a pause. */
@@ -80,13 +82,29 @@ public final class LeadOptions {
                 + "\"ttl_ms\":" + ttl.toMillis() + "}";
     }
 
-    /** A time below {@code likelyMillis} probably has the wrong unit. */
-    static Duration checked(String name, Duration time, long likelyMillis) {
+    static Duration checkedTtl(String name, Duration time) {
+        if (Objects.requireNonNull(time, name).isZero()) {
+            throw new IllegalArgumentException(name + " must be more than zero");
+        }
+        return checked(name, atLeast(name, time, SHORTEST_MILLIS), 1000);
+    }
+
+    /** A time below {@code likelyMillis} probably has the wrong unit, but may be right. */
+    private static Duration checked(String name, Duration given, long likelyMillis) {
+        var time = atLeast(name, given, 0);
+        if (!time.isZero() && time.compareTo(Duration.ofMillis(likelyMillis)) < 0) {
+            warnOnce(name + " is only " + time.toMillis() + " ms. Check its unit");
+        }
+        return time;
+    }
+
+    /** A time below {@code leastMillis} cannot work, unless it is zero. */
+    static Duration atLeast(String name, Duration time, long leastMillis) {
         if (Objects.requireNonNull(time, name).isNegative()) {
             throw new IllegalArgumentException(name + " must not be negative, but is " + time);
         }
-        if (!time.isZero() && time.compareTo(Duration.ofMillis(likelyMillis)) < 0) {
-            warnOnce(name + " is only " + time.toMillis() + " ms. Check its unit");
+        if (!time.isZero() && time.compareTo(Duration.ofMillis(leastMillis)) < 0) {
+            throw new IllegalArgumentException(name + " must be at least " + leastMillis + " ms, but is " + time.toMillis() + " ms. Check its unit");
         }
         // A longer time would overflow as nanoseconds.
         return time.compareTo(LONGEST) < 0 ? time : LONGEST;

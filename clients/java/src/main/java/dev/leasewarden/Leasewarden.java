@@ -29,6 +29,8 @@ public final class Leasewarden implements AutoCloseable {
     static final Duration TIMEOUT = Duration.ofSeconds(65);
     /** The server sends a line at least every 5 s. After this time without one, a standby connects again. */
     private static final Duration SILENCE = Duration.ofSeconds(15);
+    /** A job waits at least this long for the first line, however short its minimum hold is. */
+    private static final Duration SHORTEST_SILENCE = Duration.ofSeconds(2);
     /** A lock that was lost before we read of it, or a server that is away, perhaps behind a gateway. */
     private static final Set<Integer> PASSING = Set.of(409, 502, 503, 504);
 
@@ -99,9 +101,13 @@ public final class Leasewarden implements AutoCloseable {
         /** Null during the wait. */
         private Grant grant;
         private boolean isStopping;
-        /** The server's request to stop cannot cut a job or a plain lock short while the work has no way to know of it. */
+        /** A request to stop cannot cut a job or a plain lock short while the work has no way to know of it. */
         private volatile boolean excusesStop;
+        /** Whether the work has asked if it still leads, in any way. */
+        private volatile boolean hasAsked;
         boolean wasLost;
+        /** Whether a request to stop or an interrupt has ended work that had not failed. */
+        boolean wasStopped;
         /** The thread in which {@link #perform} runs the work. */
         private volatile Thread worker;
         private volatile boolean isClosed;
@@ -116,6 +122,7 @@ public final class Leasewarden implements AutoCloseable {
 
         /** Whether to go on: you lead, and nobody has asked you to stop. */
         public synchronized boolean isValid() {
+            hasAsked = true;
             if (isStopping) {
                 excusesStop = false;
             }
@@ -123,11 +130,17 @@ public final class Leasewarden implements AutoCloseable {
         }
 
         private synchronized boolean isUndisturbed() {
-            return (excusesStop || !isStopping) && !remaining().isZero();
+            return (excusesStop || !isStopping) && !timeLeft().isZero();
         }
 
         /** How long you still lead without a renewal, also after a request to stop. Zero after a loss. */
-        public synchronized Duration remaining() {
+        public Duration remaining() {
+            hasAsked = true;
+            return timeLeft();
+        }
+
+        /** Unlike {@link #remaining}, this is not for the work. */
+        synchronized Duration timeLeft() {
             return isClosed || lost.hasHappened() ? Duration.ZERO : Duration.ofNanos(Math.max(0, grant.until() - System.nanoTime()));
         }
 
@@ -138,12 +151,14 @@ public final class Leasewarden implements AutoCloseable {
 
         /** Completes when you should finish your work: the server asks for it, the client shuts down, or the lock is lost. Each call returns a new future. */
         public CompletableFuture<Void> stopping() {
+            hasAsked = true;
             excusesStop = false;
             return stopping.future();
         }
 
         /** Completes when you no longer lead, also after {@link #close}. Stop at once. Each call returns a new future. */
         public CompletableFuture<Void> lost() {
+            hasAsked = true;
             return lost.future();
         }
 
@@ -172,18 +187,29 @@ public final class Leasewarden implements AutoCloseable {
             lost.happen(Runnable::run);
         }
 
+        /** Whether nobody has asked the work to stop, and it has never asked whether it should. */
+        boolean isUnquestioned() {
+            return !hasAsked && isUndisturbed() && !Thread.currentThread().isInterrupted();
+        }
+
         /** Sets the outcome, unless the work has failed, or was asked to stop. */
         private synchronized void settle(String outcome) {
-            if (grant == null || isClosed) {
+            if (grant == null || reports.isSettled()) {
                 return;
             }
-            if (remaining().isZero()) {
+            if (timeLeft().isZero()) {
                 wasLost = true;
                 reports.fail("lost the lock");
                 // If this process was paused, the work may notice the end before the thread that reads the lines.
                 lose("the lock was not renewed in time");
             }
-            reports.settle(isUndisturbed() && !Thread.currentThread().isInterrupted() ? outcome : "stopped");
+            var isCutShort = outcome.equals("stopped") || !isUndisturbed() || Thread.currentThread().isInterrupted();
+            wasStopped = isCutShort && !reports.hasFailed();
+            // No replica repeats this run. After a request from the server alone, only the server knows whether that is a failure.
+            if (kind == Kind.JOB && wasStopped && (isShutDown() || !isStopping)) {
+                reports.fail("interrupted by a shutdown");
+            }
+            reports.settle(isCutShort ? "stopped" : outcome);
         }
 
         /** Runs the work, and closes this with its outcome. */
@@ -203,26 +229,13 @@ public final class Leasewarden implements AutoCloseable {
                 settle("stopped");
                 throw e;
             } finally {
-                // Before the release, because the JVM may halt after it.
-                if (kind == Kind.JOB) {
-                    warnOfUnfinishedJob();
-                }
                 close();
             }
         }
 
-        /** {@link Leasewarden#runJob} returns true in both cases. */
-        private synchronized void warnOfUnfinishedJob() {
-            if (wasLost) {
-                LOG.warn("the job " + Json.quote(stream) + " has lost its lock, so it may be unfinished, or run again");
-            } else if (reports.isStopped()) {
-                LOG.warn("the job " + Json.quote(stream) + " was stopped, so it may be unfinished");
-            }
-        }
-
         /** Returns false if somebody asks for a stop before the work can begin. */
-        private boolean awaitElection() throws IOException, InterruptedException {
-            var first = nextGrant(SILENCE);
+        private boolean awaitElection(LeadOptions options) throws IOException, InterruptedException {
+            var first = nextGrant(firstLineLimit(options));
             for (var isOutage = false; first == null; ) {
                 // Once for each outage of the store. The detail may have times, and so differ in each line.
                 var detail = Json.text(lastLine, "detail");
@@ -246,8 +259,9 @@ public final class Leasewarden implements AutoCloseable {
                     return false;
                 }
             }
-            reports.begin(lastLine, remaining());
-            return isValid();
+            reports.begin(lastLine, timeLeft());
+            // After the first report, the minimum hold keeps all other replicas from this run, so it must begin despite a shutdown.
+            return options.hasMinHold() ? !timeLeft().isZero() : isUndisturbed();
         }
 
         /** Reads one line. Returns null if it grants nothing. */
@@ -268,7 +282,7 @@ public final class Leasewarden implements AutoCloseable {
         private void follow() {
             try {
                 while (true) {
-                    extend(nextGrant(remaining()));
+                    extend(nextGrant(timeLeft()));
                 }
             } catch (IOException | InterruptedException | RuntimeException e) {
                 if (!isClosed) {
@@ -295,7 +309,13 @@ public final class Leasewarden implements AutoCloseable {
             }
         }
 
-        private synchronized void askToStop() {
+        /** A job that has not seen the shutdown, and returns, has finished. */
+        private synchronized void noteShutdown() {
+            excusesStop &= kind == Kind.JOB;
+            signalStop();
+        }
+
+        synchronized void askToStop() {
             excusesStop = false;
             signalStop();
         }
@@ -339,7 +359,7 @@ public final class Leasewarden implements AutoCloseable {
             open.add(leadership);
             var leads = false;
             try {
-                if (!isShutDown() && leadership.awaitElection()) {
+                if (!isShutDown() && leadership.awaitElection(options)) {
                     startDaemon(leadership::follow);
                     leads = true;
                     return leadership;
@@ -370,6 +390,14 @@ public final class Leasewarden implements AutoCloseable {
         throw new CancellationException("the client was shut down before it could lead");
     }
 
+    /** A server that stood still could grant a job after the hold of another replica's run, and the job would run twice. */
+    private static Duration firstLineLimit(LeadOptions options) {
+        if (!options.hasMinHold() || !Duration.ZERO.equals(options.wait)) {
+            return SILENCE;
+        }
+        return Duration.ofMillis(Math.min(Math.max(options.minHold.toMillis() / 2, SHORTEST_SILENCE.toMillis()), SILENCE.toMillis()));
+    }
+
     private String cannotLead(String stream, Object reason) {
         return "cannot lead " + Json.quote(stream) + " through " + server.url + ": " + reason;
     }
@@ -385,6 +413,9 @@ public final class Leasewarden implements AutoCloseable {
      * Waits for the lock as {@link #lead(String, LeadOptions)} does, runs {@code work}, releases the lock, and returns the work's result.
      * An exception of {@code work} comes first. The lock is not reentrant: a thread that already holds it gets the code "held" at once.
      * The server's request to stop counts only if the work has got false from {@code isValid}, or has called {@code stopping}.
+     *
+     * <p>If the result is a future or a CompletionStage, or a collection or an array of those, the lock is kept until all are done, or it is
+     * lost. Their first exception is thrown, a checked one inside a CompletionException. A Stream with a step such as {@code map} is refused.
      *
      * @throws LockException with the code "interrupted" if the lock was lost, or the work was asked to stop or has called
      *     {@link Leadership#fail}. With any other code, the work never began
@@ -407,8 +438,10 @@ public final class Leasewarden implements AutoCloseable {
     /**
      * Runs {@code work} unless another replica runs this job, or has begun it within {@link LeadOptions#minHold}. Returns whether it ran.
      * Call this from the scheduler of each replica, and choose about half the time between two runs. An exception of {@code work} is
-     * reported as a failure, and thrown. If the server cannot tell, this throws a {@link LockException}. If the job is stopped or loses
-     * its lock, this logs a warning, and still returns true. The server's request to stop counts as in {@link #withLock}.
+     * reported as a failure, and thrown. A job that returns without having seen a request to stop has finished, also after a shutdown.
+     *
+     * @throws LockException with the code "interrupted" if the job has lost its lock, or has seen a request to stop: it has got false from
+     *     {@code isValid}, has called {@code stopping}, or returns from an interrupted thread. With any other code, the work never began
      */
     public <E extends Exception> boolean runJob(String stream, LeadOptions options, Work<E> work)
             throws E, IOException, InterruptedException {
@@ -432,12 +465,20 @@ public final class Leasewarden implements AutoCloseable {
             throw e;
         }
         leadership.perform(work);
+        if (leadership.wasLost || leadership.wasStopped) {
+            var event = leadership.wasLost ? " has lost its lock" : " was stopped";
+            throw new LockException(409, "interrupted",
+                    "the job " + Json.quote(stream) + event + ", so it may be unfinished. Check that before you let it run again");
+        }
         return true;
     }
 
     /**
      * Runs {@code work} each time this process leads, until {@link #shutdown} or an interrupt. Without {@link LeadOptions#restart}, an
      * exception of {@code work} ends it too.
+     *
+     * @throws IllegalStateException also with {@code restart}, if the first turn returns within a second, has no minimum hold, and has
+     *     never asked whether it still leads
      */
     public <E extends Exception> void leadUntilShutdown(String stream, LeadOptions options, Work<E> work)
             throws E, IOException, InterruptedException {
@@ -450,8 +491,7 @@ public final class Leasewarden implements AutoCloseable {
             Leadership leadership = null;
             try {
                 leadership = compete(Kind.SERVICE, stream, options);
-                turns.begin();
-                turns.end(leadership.perform(work));
+                turns.end(leadership.perform(held -> turns.run(work, held)));
             } catch (Throwable e) {
                 if (leadership == null && e instanceof CancellationException) {
                     return;
@@ -471,7 +511,7 @@ public final class Leasewarden implements AutoCloseable {
     /** Ends all waits for a leadership, and asks all leaders to stop. Returns at once. */
     public void shutdown() {
         shutdown.countDown();
-        open.forEach(Leadership::askToStop);
+        open.forEach(Leadership::noteShutdown);
     }
 
     /**
@@ -488,7 +528,7 @@ public final class Leasewarden implements AutoCloseable {
 
     /** Takes the lock. Throws a {@link LockException} if another instance holds it. */
     public Grant acquire(String stream, String instance, Duration ttl) throws IOException, InterruptedException {
-        return hold(stream, "/acquire", instance, LeadOptions.checked("ttl", ttl, 1000), TIMEOUT);
+        return hold(stream, "/acquire", instance, LeadOptions.checkedTtl("ttl", ttl), TIMEOUT);
     }
 
     /** Extends the lock. Call this every third of the TTL. It waits at most {@code limit} for an answer. */

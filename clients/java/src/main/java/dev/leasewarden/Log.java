@@ -1,6 +1,10 @@
 package dev.leasewarden;
 
 import java.lang.System.Logger.Level;
+import java.time.Duration;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.Future;
+import java.util.concurrent.TimeUnit;
 
 /** Writes to {@link System.Logger}, and while the JVM shuts down also to standard error: java.util.logging has closed its handlers then. */
 final class Log {
@@ -12,6 +16,13 @@ final class Log {
 
     void warn(String text) {
         write(Level.WARNING, text, null);
+    }
+
+    /** Warns unless the result is cancelled in time. */
+    Future<?> warnAfter(Duration delay, String text) {
+        var timer = new CompletableFuture<Void>().completeOnTimeout(null, delay.toMillis(), TimeUnit.MILLISECONDS);
+        timer.thenRun(() -> warn(text));
+        return timer;
     }
 
     void error(String text, Throwable error) {

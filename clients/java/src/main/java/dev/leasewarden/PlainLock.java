@@ -5,21 +5,18 @@ import dev.leasewarden.Leasewarden.LockException;
 import dev.leasewarden.Leasewarden.WorkWithResult;
 import java.io.IOException;
 import java.net.URI;
+import java.time.Duration;
 import java.util.Locale;
 import java.util.Map;
 import java.util.Objects;
-import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
-import java.util.concurrent.Future;
-import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicReference;
-import java.util.stream.BaseStream;
 
 /** Decides whether {@code withLock} may wait, and may return the work's result. The wait, renewals and release are those of {@code lead}. */
 final class PlainLock {
     private static final Log LOG = new Log(Leasewarden.class);
     /** A longer wait is logged. */
-    private static final long QUIET_WAIT_MILLIS = 2000;
+    private static final Duration QUIET_WAIT = Duration.ofSeconds(2);
     /** Shared by all clients, because nested code may have its own. */
     private static final Map<Hold, Leadership> HOLDS = new ConcurrentHashMap<>();
 
@@ -41,7 +38,7 @@ final class PlainLock {
         try {
             leadership.perform(held -> {
                 result.set(work.run(held));
-                warnIfUnfinished(name, result.get());
+                Results.complete(name, result.get(), held, options.ttl);
             });
         } finally {
             HOLDS.remove(hold);
@@ -51,18 +48,6 @@ final class PlainLock {
         }
         throw new LockException(409, "interrupted",
                 "the lock " + Json.quote(name) + " " + interruption(leadership) + ", so its work may be unfinished. Check that before you repeat it");
-    }
-
-    /** Warns of a result that runs after the release. It is no error, because the work may be done. */
-    private static void warnIfUnfinished(String name, Object result) {
-        // The result of `completedStage` throws in `isDone`, but its copy does not.
-        var value = result instanceof CompletableFuture<?> stage ? stage.toCompletableFuture() : result;
-        var uncovered = "the lock " + Json.quote(name) + " does not cover the ";
-        if (value instanceof Future<?> future && !future.isDone()) {
-            LeadOptions.warnOnce(uncovered + "future that its work returns. Wait for it before you return");
-        } else if (value instanceof BaseStream<?, ?>) {
-            LeadOptions.warnOnce(uncovered + "Stream that its work returns. Collect it before you return");
-        }
     }
 
     /** The thread would wait forever, and so would all other replicas. The code is "held", as at the end of a limited wait. */
@@ -83,8 +68,7 @@ final class PlainLock {
     }
 
     private static Leadership acquire(Leasewarden client, String name, LeadOptions options) throws IOException, InterruptedException {
-        var notice = new CompletableFuture<Void>().completeOnTimeout(null, QUIET_WAIT_MILLIS, TimeUnit.MILLISECONDS);
-        notice.thenRun(() -> LOG.warn("waiting for the lock " + Json.quote(name)));
+        var notice = LOG.warnAfter(QUIET_WAIT, "waiting for the lock " + Json.quote(name));
         try {
             return client.leadAs(Kind.LOCK, name, options);
         } finally {
@@ -99,6 +83,6 @@ final class PlainLock {
         if (leadership.reports.hasFailed()) {
             return "was released after a failure";
         }
-        return leadership.reports.isStopped() ? "was released after a request to stop" : "was closed early";
+        return leadership.wasStopped ? "was released after a request to stop" : "was closed early";
     }
 }

@@ -62,15 +62,13 @@ final class Reports {
         return failure == null && "finished".equals(outcome);
     }
 
-    synchronized boolean isStopped() {
-        return failure == null && "stopped".equals(outcome);
+    synchronized boolean isSettled() {
+        return outcome != null;
     }
 
-    /** Sets the outcome, unless there is one. */
+    /** Sets the outcome. A failure comes first. */
     synchronized void settle(String outcome) {
-        if (this.outcome == null) {
-            this.outcome = outcome;
-        }
+        this.outcome = outcome;
     }
 
     /** Sends the outcome once. A second caller waits for that, so that it does not close the connection too early. */

@@ -45,8 +45,8 @@ public final class ShedLockProvider implements ExtensibleLockProvider {
     @Override
     public Optional<SimpleLock> lock(LockConfiguration task) {
         // ShedLock reads a plain number as milliseconds.
-        LeadOptions.checked("lockAtMostFor of " + Json.quote(task.getName()), task.getLockAtMostFor(), 1000);
-        LeadOptions.checked("lockAtLeastFor of " + Json.quote(task.getName()), task.getLockAtLeastFor(), 100);
+        LeadOptions.checkedTtl("lockAtMostFor of " + Json.quote(task.getName()), task.getLockAtMostFor());
+        LeadOptions.atLeast("lockAtLeastFor of " + Json.quote(task.getName()), task.getLockAtLeastFor(), 100);
         // A name for each attempt, so that the threads of one process exclude each other too.
         var lock = new Lock(task, Utils.getHostname() + "_" + UUID.randomUUID());
         var end = earlier(task.getLockAtLeastUntil().minus(task.getLockAtLeastFor().dividedBy(2)), in(Duration.ofMinutes(1)));

@@ -1,0 +1,105 @@
+"""Keeps the lock for the futures that a function returns, and refuses a result that would run after the release."""
+
+import inspect
+import logging
+import sys
+from collections.abc import Iterator
+from concurrent import futures
+from contextlib import contextmanager
+from threading import Timer
+from typing import Any
+
+from ._campaign import Campaign
+from ._endings import is_failure
+from ._options import warn_once
+
+# A thread cannot wait for futures and an event at once.
+_LOSS_CHECK = 0.1
+
+_log = logging.getLogger("leasewarden")
+
+
+def wait_for_result(campaign: Campaign, result: object, *, reaches_caller: bool) -> None:
+    """Blocks until all futures of the result have ended, or the lock is lost. Then raises the first of their errors."""
+    found = _futures_of(campaign, result, reaches_caller=reaches_caller)
+    if any(not future.done() and not isinstance(future, futures.Future) for future in found):
+        problem = "a future of asyncio, which a plain function cannot wait for. Use `leasewarden.aio`"
+        campaign.refuse(TypeError(_has_returned(campaign, problem)))
+    if any(not future.done() for future in found):
+        with _waiting(campaign, found):
+            try:
+                _wait(campaign, found)
+            except (KeyboardInterrupt, SystemExit):
+                # The threads would go on without the lock. A second signal ends this wait.
+                campaign.shut_down()
+                _wait(campaign, found)
+                raise
+    for future in found:
+        if future.done():
+            future.result()
+
+
+async def await_result(campaign: Campaign, result: object, *, reaches_caller: bool) -> None:
+    """Like `wait_for_result`. A loss or another cancellation reaches the futures, as if the function awaited them."""
+    # Programs with threads need not load asyncio.
+    import asyncio
+
+    from ._jobs import track
+
+    found = _futures_of(campaign, result, reaches_caller=reaches_caller)
+    if pending := [future for future in found if not future.done()]:
+        waits = [track(future) if isinstance(future, futures.Future) else future for future in pending]
+        with _waiting(campaign, found):
+            await asyncio.gather(*waits, return_exceptions=True)
+    for future in found:
+        future.result()
+
+
+def _wait(campaign: Campaign, pending: list[Any]) -> None:
+    # `wait` misses a cancelled future until its executor has noticed that.
+    while (pending := [future for future in pending if not future.done()]) and campaign.remaining():
+        futures.wait(pending, _LOSS_CHECK)
+
+
+def _futures_of(campaign: Campaign, result: object, *, reaches_caller: bool) -> list[Any]:
+    """The futures in a result, of threads or of asyncio. Raises if it has work that has not even begun."""
+    is_generator = inspect.isgenerator(result) or inspect.isasyncgen(result)
+    if is_generator or isinstance(result, map | filter):
+        kind = "generator" if is_generator else "lazy iterator"
+        text = _has_returned(campaign, f"a {kind}, which the lock cannot cover. Iterate over it before you return")
+        # A function that has done its work may hand its caller the data as `(row.id for row in rows)`.
+        if not reaches_caller or (is_generator and getattr(result, "__name__", "") != "<genexpr>"):
+            campaign.refuse(TypeError(text))
+        warn_once(text)
+    parts = list(result) if isinstance(result, list | tuple | set) else [result]
+    if coroutines := [part for part in parts if inspect.iscoroutine(part)]:
+        for coroutine in coroutines:
+            coroutine.close()
+        campaign.refuse(TypeError(_has_returned(campaign, "a coroutine, which has not run. Await it first")))
+    asyncio = sys.modules.get("asyncio")
+    return [part for part in parts if isinstance(part, futures.Future) or (asyncio and asyncio.isfuture(part))]
+
+
+def _has_returned(campaign: Campaign, what: str) -> str:
+    return f"the function of the lock {campaign.stream!r} has returned {what}"
+
+
+@contextmanager
+def _waiting(campaign: Campaign, found: list[Any]) -> Iterator[None]:
+    """Logs a long wait. The first error asks the other futures to stop, or the loops of a service would hide it."""
+
+    def note_error(future: Any) -> None:
+        error = None if future.cancelled() else future.exception()
+        if error is not None and is_failure(error, is_valid=campaign.is_valid()):
+            campaign.fail(type(error).__name__)
+
+    for future in found:
+        future.add_done_callback(note_error)
+    text = "keeping the lock %r until the futures end that its function has returned"
+    timer = Timer(campaign.ttl, _log.warning, (text, campaign.stream))
+    timer.daemon = True
+    timer.start()
+    try:
+        yield
+    finally:
+        timer.cancel()
