@@ -82,7 +82,7 @@ install() { # language, folder
         java)
             mv leasewarden-*-sources.jar sources.jar
             mv leasewarden-*.jar leasewarden.jar
-            javac=(javac --release 17 -Xlint:all -Werror -encoding UTF-8)
+            javac=(javac --release 25 -Xlint:all -Werror -encoding UTF-8)
             "${javac[@]}" -cp leasewarden.jar -d client Client.java
             [ -n "$release" ] || "${javac[@]}" -cp leasewarden.jar -d client Endings.java Mix.java Replica.java
             "${javac[@]}" -cp "leasewarden.jar:libraries/*" -sourcepath "$work/java/src/stand-ins" -d adapters Contract.java

@@ -31,9 +31,14 @@ PYTHON
 # shellcheck disable=SC2016 # the backticks are Markdown
 sed -n '/^```python$/,/^```$/{/^```$/q; /^```/!p}' docs/python.md >"$files/worker/orders.py"
 # Python looks for its library beside the folder of its program.
-library=$(/usr/bin/python3 -c 'import sysconfig; print(sysconfig.get_path("stdlib"))')
+python=$(dirname "$(hack/tools.sh python)")/python3
+library=$("$python" -c 'import sysconfig; print(sysconfig.get_path("stdlib"))')
 copy=$files/worker/usr/local/lib/${library##*/}
 mkdir -p "$copy"
-tar --create --directory "$library" --exclude={test,'config-*',lib2to3,pydoc_data,sitecustomize.py} . | tar --extract --directory "$copy"
+tar --create --directory "$library" --exclude={test,'config-*',idlelib,pydoc_data,site-packages} . | tar --extract --directory "$copy"
+# It also looks there for its shared libraries.
+for file in $(ldd "$python" "$library"/lib-dynload/*.so | grep -o "=> /[^ ]*/\.\./[^ ]*" | cut -c 4- | sort -u); do
+    cp --no-clobber "$file" "${copy%/*}"
+done
 cp -R clients/python/src/leasewarden "$copy/"
-LEASEWARDEN_IMAGE_FILES=$files/worker hack/image.sh "$images/worker.tar" docker.io/library/worker:1 /usr/bin/python3 -u /orders.py
+LEASEWARDEN_IMAGE_FILES=$files/worker hack/image.sh "$images/worker.tar" docker.io/library/worker:1 "$python" -u /orders.py

@@ -33,7 +33,7 @@ async fn replicas_migrate_once(count: usize, store: &Store, replica: &mut Comman
         async |arguments: &[&str]| output(store.configure(command("alembic").args(arguments))).await;
     alembic(&["init", "schema"]).await.success();
     let url = format!(
-        "postgresql+psycopg2://test@/postgres?host={}",
+        "postgresql+psycopg://test@/postgres?host={}",
         database.folder().display()
     );
     let settings = fs::read_to_string(file("alembic.ini")).unwrap();

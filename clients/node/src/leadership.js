@@ -196,4 +196,4 @@ class Leadership {
   }
 }
 
-module.exports = { Leadership };
+exports.Leadership = Leadership;

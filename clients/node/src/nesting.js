@@ -9,7 +9,6 @@ const { AsyncLocalStorage } = require("./builtins.js").asyncHooks;
 
 /** @type {import("node:async_hooks").AsyncLocalStorage<(Target & {leadership: api.Leadership})[]>} */
 const outer = new AsyncLocalStorage();
-let running = 0;
 
 /** The locks of the work that the caller is inside. A timer that has outlived the work has none. */
 const holds = () => (outer.getStore() ?? []).filter((hold) => hold.leadership.remaining());
@@ -30,15 +29,6 @@ const isInsideWorkOf = (leadership) => holds().some((hold) => hold.leadership ==
  * @param {(leadership: L) => T | PromiseLike<T>} work
  * @returns {(leadership: L) => Promise<T>}
  */
-const tracked = (target, work) => async (leadership) => {
-  running += 1;
-  try {
-    return await outer.run([...holds(), { ...target, leadership }], work, leadership);
-  } finally {
-    running -= 1;
-    // Before Node.js 24, an enabled storage slows down every promise of the program.
-    if (!running) outer.disable();
-  }
-};
+const tracked = (target, work) => async (leadership) => outer.run([...holds(), { ...target, leadership }], work, leadership);
 
 module.exports = { isInside, isInsideWorkOf, isNested, tracked };

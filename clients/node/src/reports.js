@@ -160,4 +160,6 @@ class Reports {
   }
 }
 
-module.exports = { INTERRUPTED, LONGEST_TIMER_MS, Reports };
+exports.INTERRUPTED = INTERRUPTED;
+exports.LONGEST_TIMER_MS = LONGEST_TIMER_MS;
+exports.Reports = Reports;

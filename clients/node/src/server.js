@@ -99,4 +99,6 @@ class Server {
   }
 }
 
-module.exports = { LockError, Server, checkTarget };
+exports.LockError = LockError;
+exports.Server = Server;
+exports.checkTarget = checkTarget;

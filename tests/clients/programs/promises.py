@@ -37,9 +37,8 @@ def whatever_is_no_exit_or_cancellation_is_a_failure(stream: str) -> None:
         (Panic(), Panic),
         (asyncio.CancelledError(), asyncio.CancelledError),
         (GeneratorExit(), RuntimeError),
+        (BaseExceptionGroup("", [Panic()]), BaseExceptionGroup),
     ]
-    if sys.version_info >= (3, 11):
-        cases.append((BaseExceptionGroup("", [Panic()]), BaseExceptionGroup))  # noqa: F821
     for error, kind in cases:
         name, failed, shutdown = stream + kind.__name__, f"failed {kind.__name__}", Event()
         with raises(kind):
@@ -62,11 +61,9 @@ def restart_never_swallows_an_exit(stream: str) -> None:
         (SystemExit(143), "stopped"),
         (SystemExit(0), "unknown"),
         (SystemExit(3), "failed SystemExit"),
+        (BaseExceptionGroup("", [BaseExceptionGroup("", [KeyboardInterrupt()])]), "stopped"),
+        (BaseExceptionGroup("", [KeyboardInterrupt(), KeyError()]), "failed BaseExceptionGroup"),
     ]
-    if sys.version_info >= (3, 11):
-        group = BaseExceptionGroup  # noqa: F821
-        cases.append((group("", [group("", [KeyboardInterrupt()])]), "stopped"))
-        cases.append((group("", [KeyboardInterrupt(), KeyError()]), "failed BaseExceptionGroup"))
     for error, _ in cases:
         with raises(type(error)):
             lead_until_shutdown(stream, partial(throw, error), restart=True, shutdown=Event())

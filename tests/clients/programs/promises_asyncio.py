@@ -1,7 +1,6 @@
 """The promises of the client for asyncio. See ../promises.rs."""
 
 import asyncio
-import sys
 import threading
 from contextlib import suppress
 from functools import partial
@@ -63,9 +62,8 @@ async def whatever_is_no_exit_or_cancellation_is_a_failure(stream: str) -> None:
     await check("stray", await_a_cancelled_task, RuntimeError, "CancelledError")
     await check("generator", partial(throw, GeneratorExit()), RuntimeError, "RuntimeError")
     await check("generator-thread", partial(throw_in_thread, GeneratorExit()), RuntimeError, "RuntimeError")
-    if sys.version_info >= (3, 11):
-        group = BaseExceptionGroup("", [Panic(), asyncio.CancelledError()])  # noqa: F821
-        await check("group", partial(throw, group), type(group), "BaseExceptionGroup")
+    group = BaseExceptionGroup("", [Panic(), asyncio.CancelledError()])
+    await check("group", partial(throw, group), type(group), "BaseExceptionGroup")
 
 
 @promise
@@ -84,10 +82,9 @@ async def a_block_tells_its_cancellation_from_a_failure(stream: str) -> None:
     task = asyncio.create_task(block("block-cancelled", cancelled))
     await asyncio.wait([task])
     has_outcomes("block-cancelled", "stopped")
-    if sys.version_info >= (3, 11):
-        with raises(asyncio.CancelledError):
-            await block("block-stray", await_a_cancelled_task)
-        has_outcomes("block-stray", "failed CancelledError")
+    with raises(asyncio.CancelledError):
+        await block("block-stray", await_a_cancelled_task)
+    has_outcomes("block-stray", "failed CancelledError")
 
 
 @promise

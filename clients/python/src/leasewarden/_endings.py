@@ -3,7 +3,6 @@
 To derive from `BaseException` alone makes an error neither of the two: PyO3 raises the panics of Rust that way.
 """
 
-import builtins
 import signal
 import sys
 from traceback import walk_tb
@@ -53,9 +52,8 @@ def disguised(error: BaseException) -> RuntimeError:
 
 
 def _parts(error: BaseException) -> list[BaseException]:
-    # Python 3.10 has no groups.
-    if isinstance(error, getattr(builtins, "BaseExceptionGroup", ())):
-        return [part for inner in getattr(error, "exceptions", ()) for part in _parts(inner)]
+    if isinstance(error, BaseExceptionGroup):
+        return [part for inner in error.exceptions for part in _parts(inner)]
     return [error]
 
 
@@ -74,7 +72,7 @@ def _is_stray(error: BaseException) -> bool:
     if not asyncio or not isinstance(error, asyncio.CancelledError):
         return False
     try:
-        # Python 3.10 does not count cancellations.
-        return not getattr(asyncio.current_task(), "cancelling", lambda: 1)()
+        task = asyncio.current_task()
     except RuntimeError:  # no event loop runs in this thread
         return True
+    return task is not None and not task.cancelling()

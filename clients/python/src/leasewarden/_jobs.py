@@ -16,10 +16,10 @@ from weakref import WeakSet
 from ._options import Options
 
 # A task can lead several streams at once.
-_current: ContextVar[tuple["Jobs", ...]] = ContextVar("leasewarden.jobs", default=())
+_current: ContextVar[tuple[Jobs, ...]] = ContextVar("leasewarden.jobs", default=())
 _wrapped: WeakSet[asyncio.AbstractEventLoop] = WeakSet()
 # The server and the stream of each leadership that has ended before its functions.
-_left_behind: dict["Jobs", tuple[str | None, str]] = {}
+_left_behind: dict[Jobs, tuple[str | None, str]] = {}
 
 if hasattr(os, "register_at_fork"):
     os.register_at_fork(after_in_child=_left_behind.clear)

@@ -9,7 +9,7 @@ import os
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import AbstractAsyncContextManager, AbstractContextManager
 from functools import wraps
-from typing import TYPE_CHECKING, Any, Generic, NoReturn, ParamSpec, TypeVar
+from typing import TYPE_CHECKING, Any, NoReturn
 
 from ._endings import Cancelled
 from ._options import Options
@@ -19,30 +19,26 @@ from ._server import LockError
 if TYPE_CHECKING:
     from ._leadership import BaseLeadership
 
-_Block = TypeVar("_Block")
-_Held = TypeVar("_Held", bound="BaseLeadership")
-_Result = TypeVar("_Result")
-_Arguments = ParamSpec("_Arguments")
 
 _USE_AIO = "`leasewarden.{0}` is not for async code. Use `async with aio.{0}(...)` or `@aio.{0}(...)`"
 _USE_ASYNC_WITH = "`aio.{0}` needs `async with`, or an async function to decorate. Elsewhere, use `leasewarden.{0}`"
 _IS_GENERATOR = "a lock cannot decorate a generator, which would run after the release. Take the lock inside it"
 
 
-class _Reusable(Generic[_Block]):
+class _Reusable[Block]:
     _usage: str
 
-    def __init__(self, options: Options, new_block: Callable[[], _Block]) -> None:
+    def __init__(self, options: Options, new_block: Callable[[], Block]) -> None:
         self._options, self._new_block = options, new_block
         self._call = "lock" if options.kind == "lock" else "lead"
         # By process, because a forked child inherits the block of its parent.
-        self._running: dict[int, _Block] = {}
+        self._running: dict[int, Block] = {}
 
-    def _admit(self, block: _Block) -> bool:
+    def _admit(self, block: Block) -> bool:
         """A block may end in any thread, so with two at once, the end of one could release the lock of the other."""
         return self._running.setdefault(os.getpid(), block) is block
 
-    def _leave(self) -> _Block:
+    def _leave(self) -> Block:
         return self._running.popitem()[1]
 
     def _refuse_overlap(self) -> NoReturn:
@@ -70,10 +66,10 @@ class _Reusable(Generic[_Block]):
             raise AttributeError(f"a lock has no `{name}`. Use `{usage} as leadership`. To try once, pass wait=0")
 
 
-class Lock(_Reusable[AbstractContextManager[_Held]]):
+class Lock[Held: BaseLeadership](_Reusable[AbstractContextManager[Held]]):
     _usage = "with {}(...)"
 
-    def __enter__(self) -> _Held:
+    def __enter__(self) -> Held:
         block = self._new_block()
         leadership = block.__enter__()
         if not self._admit(block):
@@ -84,13 +80,13 @@ class Lock(_Reusable[AbstractContextManager[_Held]]):
     def __exit__(self, *error: Any) -> None:
         self._leave().__exit__(*error)
 
-    def __call__(self, function: Callable[_Arguments, _Result]) -> Callable[_Arguments, _Result]:
+    def __call__[**Arguments, Result](self, function: Callable[Arguments, Result]) -> Callable[Arguments, Result]:
         self._begin_decorating(function)
         if inspect.iscoroutinefunction(function):
             raise TypeError(_USE_AIO.format(self._call))
 
         @wraps(function)
-        def locked(*args: _Arguments.args, **kwargs: _Arguments.kwargs) -> _Result:
+        def locked(*args: Arguments.args, **kwargs: Arguments.kwargs) -> Result:
             with self._new_block() as leadership:
                 result = function(*args, **kwargs)
                 self._check_has_run(function, result)
@@ -117,10 +113,10 @@ class Lock(_Reusable[AbstractContextManager[_Held]]):
         __aexit__ = __aenter__
 
 
-class AsyncLock(_Reusable[AbstractAsyncContextManager[_Held]]):
+class AsyncLock[Held: BaseLeadership](_Reusable[AbstractAsyncContextManager[Held]]):
     _usage = "async with aio.{}(...)"
 
-    async def __aenter__(self) -> _Held:
+    async def __aenter__(self) -> Held:
         block = self._new_block()
         leadership = await block.__aenter__()
         if not self._admit(block):
@@ -131,16 +127,16 @@ class AsyncLock(_Reusable[AbstractAsyncContextManager[_Held]]):
     async def __aexit__(self, *error: Any) -> None:
         await self._leave().__aexit__(*error)
 
-    def __call__(
-        self, function: Callable[_Arguments, Awaitable[_Result]]
-    ) -> Callable[_Arguments, Coroutine[Any, Any, _Result]]:
+    def __call__[**Arguments, Result](
+        self, function: Callable[Arguments, Awaitable[Result]]
+    ) -> Callable[Arguments, Coroutine[Any, Any, Result]]:
         self._begin_decorating(function)
         is_async = any(map(inspect.iscoroutinefunction, (function, inspect.unwrap(function))))
         if inspect.isfunction(function) and not is_async:
             raise TypeError(_USE_ASYNC_WITH.format(self._call))
 
         @wraps(function)
-        async def locked(*args: _Arguments.args, **kwargs: _Arguments.kwargs) -> _Result:
+        async def locked(*args: Arguments.args, **kwargs: Arguments.kwargs) -> Result:
             async with self._new_block() as leadership:
                 result = await function(*args, **kwargs)
                 await await_result(leadership._campaign, result, reaches_caller=True)

@@ -10,12 +10,11 @@ from datetime import timedelta
 from decimal import Decimal
 from functools import lru_cache
 from numbers import Real
-from typing import Literal, TypeVar
+from typing import Literal
 
 from ._server import Json, parse_url
 
 Seconds = float | timedelta
-_Manager = TypeVar("_Manager")
 
 _log = logging.getLogger("leasewarden")
 
@@ -91,7 +90,7 @@ class Options:
             raise ValueError(f"ttl must be more than zero, but is {ttl!r}")
 
 
-def must_enter(manager: _Manager, options: Options, keyword: str) -> _Manager:
+def must_enter[Manager](manager: Manager, options: Options, keyword: str) -> Manager:
     """Warns if the context manager is dropped unused. The program would otherwise go on as if it led."""
 
     def check() -> None:

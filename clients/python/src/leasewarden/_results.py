@@ -29,7 +29,7 @@ def wait_for_result(campaign: Campaign, result: object, *, reaches_caller: bool)
         with _waiting(campaign, found):
             try:
                 _wait(campaign, found)
-            except (KeyboardInterrupt, SystemExit):
+            except KeyboardInterrupt, SystemExit:
                 # The threads would go on without the lock. A second signal ends this wait.
                 campaign.shut_down()
                 _wait(campaign, found)

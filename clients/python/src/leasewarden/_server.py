@@ -22,7 +22,7 @@ class LockError(Exception):
         self.code: str = problem["code"]
         self.status: int = problem["status"]
 
-    def __reduce__(self) -> tuple[type["LockError"], tuple[Json]]:
+    def __reduce__(self) -> tuple[type[LockError], tuple[Json]]:
         # A process pool hangs if it cannot unpickle the error of a worker.
         return type(self), ({"detail": str(self), "code": self.code, "status": self.status},)
 

@@ -32,7 +32,7 @@ class Run:
     def has_begun(self) -> bool:
         return self._campaign is not None
 
-    def __enter__(self) -> "Run":
+    def __enter__(self) -> Run:
         return self
 
     def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> bool:

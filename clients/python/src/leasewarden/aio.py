@@ -3,8 +3,7 @@
 A loss of the lock cancels the work, and again each second until it ends. So cleanup that you await has one second.
 `asyncio.shield` lets it go on in the background, even beside the next leader.
 
-If the work ignores the cancellation, the log says so. Before Python 3.12, a loop around `asyncio.wait_for` does that
-in the block of `lead`, and in tasks that you start. Check `is_valid()` there.
+If the work ignores the cancellation, the log says so.
 
 A function in `asyncio.to_thread` or `run_in_executor` cannot be cancelled. The lock stays held until it returns, even
 after your call has ended. For that, this module wraps `run_in_executor` of your event loop. Meanwhile the process does
@@ -27,7 +26,6 @@ from contextlib import (
 from functools import cached_property
 
 from ._campaign import NO_CLEAR, QUIET_WAIT, SIGNAL_CHECK, Campaign
-from ._cancellation import insistently
 from ._clock import monotonic
 from ._endings import disguised
 from ._jobs import Jobs, is_left_behind
@@ -280,16 +278,15 @@ async def _wait_for_earlier_work(options: Options, campaign: Campaign) -> None:
 def _until_lost(leadership: Leadership) -> Iterator[None]:
     """Cancels the block when the lock is lost. Only a cancellation by somebody else reaches the caller."""
     task = asyncio.current_task()
-    # Python 3.10 does not count cancellations.
-    cancelling, uncancel = (getattr(task, name, lambda: 0) for name in ("cancelling", "uncancel"))
-    earlier, ours = cancelling(), 0
+    assert task
+    earlier, ours = task.cancelling(), 0
 
     async def cancel() -> None:
         nonlocal ours
         await leadership._lost.wait()
         # Work that awaits `stopping` or `lost` wakes first, so that it can stop a scheduler or a task.
         await asyncio.sleep(0)
-        while task and task.cancel():
+        while task.cancel():
             ours += 1
             leadership._is_cancelled_by_loss = True
             if ours == _CANCELS_BEFORE_ERROR:
@@ -300,12 +297,12 @@ def _until_lost(leadership: Leadership) -> Iterator[None]:
     try:
         yield
     except asyncio.CancelledError:
-        if not ours or cancelling() > earlier + ours:
+        if not ours or task.cancelling() > earlier + ours:
             raise
     finally:
         watcher.cancel()
         for _ in range(ours):
-            uncancel()
+            task.uncancel()
 
 
 async def _take_turns(options: Options, work: Work, turns: Turns, shutdown: asyncio.Event) -> None:
@@ -343,8 +340,7 @@ async def _supervise(work: Work, leadership: Leadership, ttl: float) -> None:
             if not inspect.isawaitable(result := work(leadership)):
                 leadership._campaign.refuse(TypeError(f"work is not an async function, so {_IS_PLAIN}"))
             with _until_lost(leadership):
-                returned = await (result if sys.version_info >= (3, 12) else insistently(result, leadership._lost))
-                await await_result(leadership._campaign, returned, reaches_caller=False)
+                await await_result(leadership._campaign, await result, reaches_caller=False)
         except (SystemExit, KeyboardInterrupt) as error:
             # Out of a task, these would stop the event loop before the caller can handle them.
             exits.append(error)
@@ -364,7 +360,7 @@ async def _supervise(work: Work, leadership: Leadership, ttl: float) -> None:
                 with suppress(asyncio.CancelledError):
                     await asyncio.wait([task], timeout=0.1)
         # The end of `asyncio.run` cancels the work directly, and the work may swallow that.
-        is_undisturbed = task.done() and not getattr(task, "cancelling", lambda: 0)()
+        is_undisturbed = task.done() and not task.cancelling()
         task.cancel()
         await task
         if not exits:

@@ -2,7 +2,7 @@
 
 import logging
 from contextlib import suppress
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from typing import Any
 
 import pymongo
@@ -123,7 +123,7 @@ class Checkpoint:
     def record(self, message: str, event: Event | None, skip_to: Document | None) -> None:
         """For `leasewarden checkpoint`. The error blocks the stream while the position stays what it is now."""
         fields = {"after": self._position, "event": event and str(event), "skipTo": skip_to}
-        error = {"time": datetime.now(timezone.utc), "message": shorten(message)}
+        error = {"time": datetime.now(UTC), "message": shorten(message)}
         self.update({"lastError": error | {name: value for name, value in fields.items() if value}})
 
     def start_transaction(self, position: Document) -> None:

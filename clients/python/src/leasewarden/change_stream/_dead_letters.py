@@ -3,7 +3,7 @@
 import logging
 from collections.abc import Callable
 from contextlib import suppress
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from typing import Any
 
 import pymongo
@@ -40,7 +40,7 @@ class DeadLetters:
         starts = range(0, len(event.raw), _PART)
         letter = {
             "stream": failure.stream,
-            "time": datetime.now(timezone.utc),
+            "time": datetime.now(UTC),
             "error": describe(failure.error),
             "attempts": failure.attempt,
             "complete": failure.complete,

@@ -43,7 +43,7 @@ class Event:
         return _elements(self.raw)
 
     @classmethod
-    def merged(cls, fragments: Iterable["Event"]) -> "Event":
+    def merged(cls, fragments: Iterable[Event]) -> Event:
         """The event that `$changeStreamSplitLargeEvent` has split. It has the position of its last fragment."""
         elements = {name: element for fragment in fragments for name, element in fragment._elements.items()}
         del elements[b"splitEvent"]

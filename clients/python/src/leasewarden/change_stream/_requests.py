@@ -3,15 +3,12 @@
 from collections.abc import Callable
 from concurrent.futures import Future, wait
 from threading import Thread
-from typing import TypeVar
 
 import pymongo
 from pymongo.errors import PyMongoError, ServerSelectionTimeoutError
 
 from .._leadership import Leadership
 from ._errors import Stopped
-
-T = TypeVar("T")
 
 DEADLINE = 15.0
 _DEADLINE_MAX = 3600.0
@@ -25,7 +22,7 @@ class Requests:
         self._leadership = leadership
         self._read_deadline = DEADLINE
 
-    def send(self, request: Callable[[], T], deadline: float = DEADLINE) -> T:
+    def send[T](self, request: Callable[[], T], deadline: float = DEADLINE) -> T:
         """Nothing interrupts pymongo's wait for a reply. So a thread waits, and a stop leaves it to its deadline."""
         reply: Future[T] = Future()
 
@@ -42,7 +39,7 @@ class Requests:
             self.check()
         return reply.result()
 
-    def read(self, request: Callable[[], T]) -> T:
+    def read[T](self, request: Callable[[], T]) -> T:
         """The deadline doubles after each timeout, because a selective filter may scan the oplog for long."""
         try:
             return self.send(request, self._read_deadline)

@@ -81,7 +81,7 @@ class Source:
             return False
         return not reply["cursor"]["firstBatch"]
 
-    def events(self, requests: Requests, start: Document, size: int = 0) -> "Cursor":
+    def events(self, requests: Requests, start: Document, size: int = 0) -> Cursor:
         return self._open(requests, {**start, **self._images}, self._pipeline, size or self._batch_size)
 
     def end_if_quiet(self, position: Document) -> Document | None:
@@ -94,7 +94,7 @@ class Source:
             return None
         return max(position, dict(cursor._post_batch_resume_token), key=order)
 
-    def only(self, requests: Requests, positions: list[Document]) -> "Cursor":
+    def only(self, requests: Requests, positions: list[Document]) -> Cursor:
         """Runs the user's stages for these events alone."""
         chosen = list(map(order, positions))
         stages: list[Document] = [{"$match": {"_id._data": {"$in": chosen}}}]
@@ -103,7 +103,7 @@ class Source:
         options = {"startAtOperationTime": cluster_time(positions[0]), **self._images}
         return self._open(requests, options, stages, 1, _SHORT_WAIT_MS)
 
-    def stubs(self, requests: Requests, after: Document, size: int) -> "Cursor":
+    def stubs(self, requests: Requests, after: Document, size: int) -> Cursor:
         """Names all events. Without images and the user's stages, the server can send each of them."""
         try:
             # The position may be that of an expanded event, from before the options were changed.
@@ -115,7 +115,7 @@ class Source:
 
     def _open(
         self, requests: Requests, options: Document, stages: Iterable[Document], size: int, wait_ms: int = 0
-    ) -> "Cursor":
+    ) -> Cursor:
         command = {**self._command, "maxAwaitTimeMS": wait_ms or self._wait_ms}
         pipeline = [{"$changeStream": {**self._kinds, **options}}, *stages]
         # An empty first batch tells the position before the first event, and no error of it is about an event.

@@ -13,7 +13,7 @@ import java.util.concurrent.Flow;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.TimeUnit;
 
-/** The lines of a reply. Reading them from an InputStream would have no time limit, and would ignore interrupts on Java 17. */
+/** The lines of a reply. Reading them from an InputStream would have no time limit. */
 final class Lines implements Flow.Subscriber<String> {
     /** Lines, and then an IOException. */
     private final BlockingQueue<Object> queue = new LinkedBlockingQueue<>();
