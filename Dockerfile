@@ -3,7 +3,7 @@
 #   docker buildx build --platform linux/amd64,linux/arm64 --build-arg REVISION="$(git rev-parse HEAD)" -t leasewarden .
 
 # The compiler runs on your own processor, because emulation is slow.
-FROM --platform=$BUILDPLATFORM rust:1.96-bookworm AS build
+FROM --platform=$BUILDPLATFORM rust:1.100-bookworm AS build
 WORKDIR /build
 RUN cargo install --locked cargo-auditable@0.7.7
 ARG TARGETARCH

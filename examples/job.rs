@@ -10,7 +10,7 @@ use tokio::signal::unix::{SignalKind, signal};
 async fn main() -> anyhow::Result<()> {
     tracing_subscriber::fmt().with_ansi(false).init();
     let mut terminate = signal(SignalKind::terminate())?;
-    let elector = LeaderElector::new(LeaseLockService::connect().await?).min_hold(Duration::from_secs(1800));
+    let elector = LeaderElector::new(LeaseLockService::connect().await?).min_hold(Duration::from_mins(30));
     let answer = tokio::select! {
         biased;
         _ = terminate.recv() => anyhow::bail!("got SIGTERM before the report began"),

@@ -19,7 +19,7 @@ refuse() { # description, pattern, options of cargo tree...
 
 refuse "the library" '^(clap|schemars|axum|kube-runtime|kube-derive|tracing-subscriber|mongodb|redis|rusqlite|libsqlite3-sys|aws-lc-rs|openssl) '
 refuse "the library with aws-lc-rs" '^(ring|openssl) ' --no-default-features --features aws-lc-rs
-refuse "the program" '^(aws-lc-rs|openssl) ' --features cli
+refuse "the program" '^(ring|openssl) ' --no-default-features --features cli
 echo "graph: the library brings $(tree | awk 'NF { print $1 }' | sort -u | wc -l) crates"
 
 # `cargo test` and `make test` compile only some packages, and all other targets the workspace. If a dependency has other features then, it is

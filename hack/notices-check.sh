@@ -16,6 +16,6 @@ expect() { # file, patterns...
 }
 
 expect LICENSE 'Apache License'
-expect THIRD-PARTY-NOTICES.txt "^Leasewarden for $target " '^kube [0-9]' 'Copyright .* Tokio Contributors' '^--- LICENSE-BoringSSL' \
+expect THIRD-PARTY-NOTICES.txt "^Leasewarden for $target " '^kube [0-9]' 'Copyright .* Tokio Contributors' '^--- aws-lc/LICENSE' \
     'here is a blessing' '^The standard library of rustc' '^hashbrown .*, in the standard library'
 [[ $target != *-linux-gnu ]] || expect THIRD-PARTY-NOTICES.txt '^Source: .*/glibc/[0-9]' 'GNU LESSER GENERAL PUBLIC LICENSE'

@@ -53,7 +53,7 @@ def warn_of_missing(what: str) -> None:
 
 
 def licence_files(crate: Path) -> dict[str, str]:
-    """Includes subfolders, where crates such as ring keep the licences of the code that they bundle."""
+    """Includes subfolders, where crates such as aws-lc-sys keep the licences of the code that they bundle."""
     return {
         file.relative_to(crate).as_posix(): read(file)
         for file in crate.rglob("*")
@@ -62,7 +62,7 @@ def licence_files(crate: Path) -> dict[str, str]:
 
 
 def crates(target: str) -> Iterator[Component]:
-    options = ["--locked", "--color=never", "--features=cli"]
+    options = ["--locked", "--color=never", "--no-default-features", "--features=cli"]
     # `cargo metadata` knows the folders, but it also lists crates that only tests, macros and build scripts use.
     metadata = json.loads(run("cargo", "metadata", *options, "--format-version=1", f"--filter-platform={target}"))
     packages = {(package["name"], package["version"]): package for package in metadata["packages"]}
@@ -118,7 +118,7 @@ def glibc(target: str) -> Component:
         package = run("dpkg-query", "--search", library).partition(": ")[0]
         files = [Path("/usr/share/doc", package.partition(":")[0], "copyright"), LGPL]
         texts = {file.name: read(file) for file in files}
-    except (FileNotFoundError, subprocess.CalledProcessError):
+    except FileNotFoundError, subprocess.CalledProcessError:
         warn_of_missing(f"the licence of {library}")
         return Component("glibc", GLIBC.format(source="https://sourceware.org/glibc/"), {})
     # A package for cross-compilation names its glibc in Built-Using.

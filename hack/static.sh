@@ -35,5 +35,5 @@ cp LICENSE "$out/"
 
 # With --target, these flags apply only to the program, and not to build scripts.
 export RUSTFLAGS="-C target-feature=+crt-static --remap-path-prefix=$PWD=/build --remap-path-prefix=${CARGO_HOME:-$HOME/.cargo}=/cargo"
-cargo auditable build --locked --profile lto --target "$target" -p leasewarden --features cli --bin leasewarden
+cargo auditable build --locked --profile lto --target "$target" -p leasewarden --no-default-features --features cli --bin leasewarden
 cp "${CARGO_TARGET_DIR:-target}/$target/lto/leasewarden" "$out/"

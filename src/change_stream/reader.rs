@@ -165,7 +165,7 @@ impl<'a> Reader<'a> {
             None => self.open().await?,
         };
         let batch = cursor.next(self.deadline).await?;
-        self.cursor = Some(cursor).filter(|_| !batch.is_last());
+        self.cursor = (!batch.is_last()).then_some(cursor);
         Ok(batch)
     }
 

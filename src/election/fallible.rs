@@ -63,7 +63,7 @@ impl Leadership {
     /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
     /// # let locks = InMemoryLockService::new();
-    /// let elector = LeaderElector::new(locks).min_hold(Duration::from_secs(30 * 60));
+    /// let elector = LeaderElector::new(locks).min_hold(Duration::from_mins(30));
     /// match elector.try_lead("report").await {
     ///     Ok(leadership) => leadership.run_and_release(work).await??, // an error shows as Failing
     ///     Err(LockError::Held { holder, .. }) => println!("skipped: {holder} has the lock"),

@@ -141,7 +141,7 @@ impl NoteLeases {
                 Some(seen) if seen.lease.holder() != writer && seen.age(self.clock.now()) < NOTE_LIFE => {
                     return Ok(false);
                 }
-                seen => seen.map(|seen| seen.lease.clone()).unwrap_or_default(),
+                seen => seen.map_or_default(|seen| seen.lease.clone()),
             };
             lease.metadata.name.clone_from(&name);
             lease

@@ -154,9 +154,7 @@ impl Access<'_> {
             "missing permission: {} leases.{GROUP} in namespace {}{}. {}",
             missing.join(", "),
             self.namespace,
-            lease
-                .map(|lease| format!(", for the Lease {lease}"))
-                .unwrap_or_default(),
+            lease.map_or_default(|lease| format!(", for the Lease {lease}")),
             how_to_grant(self.namespace)
         )
     }

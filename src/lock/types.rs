@@ -43,7 +43,7 @@ macro_rules! text {
             pub fn new(value: impl AsRef<str>) -> Result<Self, InvalidInput> {
                 let value = value.as_ref();
                 checked($what, value)?;
-                Ok(Self(value.into()))
+                Ok(Self(value.to_owned().into()))
             }
 
             /// Returns the text.
@@ -91,7 +91,8 @@ macro_rules! text {
 /// # Ok::<(), leasewarden::lock::InvalidInput>(())
 /// ```
 #[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct StreamName(Arc<str>);
+// A thin pointer keeps `LeadershipLost` below the size at which Clippy warns in each function of a user that returns it.
+pub struct StreamName(Arc<String>);
 text!(StreamName, "stream name");
 
 /// Identifies an instance that competes for a lock. 1 to 1024 bytes without control characters.

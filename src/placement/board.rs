@@ -177,7 +177,7 @@ impl Board {
             // Remember the slot before the request, because the write may succeed although its reply is lost.
             self.own_slot = Some(slot);
             if self.store.write_note(slot, &note.id, &text).await? {
-                self.own_slot = Some(slot).filter(|_| !is_empty);
+                self.own_slot = (!is_empty).then_some(slot);
                 self.written = Some((note.clone(), began));
                 return Ok(());
             }

@@ -20,7 +20,7 @@ impl Readiness {
     ) -> Self {
         Self {
             locks: Permissions::check(locks, stream),
-            label: labeler.map(Labeler::check_permissions).unwrap_or_default(),
+            label: labeler.map_or_default(Labeler::check_permissions),
         }
     }
 

@@ -29,7 +29,7 @@ async fn leaks(elector: LeaderElector) -> (LeaderElectionCoordinator, Kept) {
 
 fn problem(coordinator: &LeaderElectionCoordinator) -> String {
     let problem = coordinator.status("orders").unwrap().problem;
-    problem.map(|problem| problem.to_string()).unwrap_or_default()
+    problem.map_or_default(|problem| problem.to_string())
 }
 
 #[tokio::test(start_paused = true)]

@@ -253,7 +253,7 @@ async fn nearly_lost(leadership: &Leadership, grace_period: Duration) {
 }
 
 async fn take_short_locks(elector: LeaderElector, thread: usize, board: Arc<Mutex<Board>>) {
-    for n in 0.. {
+    for n in 0..=u32::MAX {
         let name = format!("order-{thread}-{n}");
         lock(&board).wanted.insert(name.clone(), Instant::now());
         let leadership = elector.lead(&name).await.unwrap();

@@ -92,7 +92,7 @@ impl Change {
     /// Asks for a rebuild. The position is kept, because a follower without a rebuild hook still needs it.
     pub(crate) fn rebuild(checkpoint: &Checkpoint) -> Self {
         let since = checkpoint.position().and_then(time_of);
-        let since = since.map(|time| format!(" from {time}")).unwrap_or_default();
+        let since = since.map_or_default(|time| format!(" from {time}"));
         let mut set = doc! { "rebuild": {} };
         // A null `origin` keeps a copied checkpoint marked as a copy, so that a follower without a rebuild hook still refuses it.
         if checkpoint.is_foreign() == Some(true) {

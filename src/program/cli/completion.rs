@@ -51,7 +51,7 @@ pub(crate) fn for_kubectl(mut command: clap::Command, args: Vec<OsString>) -> Re
     for candidate in complete(&mut command, args, last, None)? {
         let value = candidate.get_value().to_string_lossy();
         if value.starts_with('-') == wants_options {
-            let help = candidate.get_help().map(ToString::to_string).unwrap_or_default();
+            let help = candidate.get_help().map_or_default(ToString::to_string);
             writeln!(out, "{value}\t{}", help.lines().next().unwrap_or_default())?;
         }
     }

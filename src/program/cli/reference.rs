@@ -52,7 +52,7 @@ fn page(mut program: Command) -> String {
     let mut sections = String::new();
     for command in program.get_subcommands().filter(|command| !command.is_hide_set()) {
         let name = command.get_name();
-        let about = command.get_about().map(ToString::to_string).unwrap_or_default();
+        let about = command.get_about().map_or_default(ToString::to_string);
         // Writing to a text cannot fail.
         let _ = writeln!(index, "| [`{name}`](#leasewarden-{name}) | {about} |");
         let _ = write!(

@@ -102,9 +102,7 @@ impl Permissions<'_> {
 }
 
 fn judge(missing: &[&str], namespace: &str, name: Option<&str>) -> Finding {
-    let only = name
-        .map(|name| format!(", for the Lease {name}"))
-        .unwrap_or_default();
+    let only = name.map_or_default(|name| format!(", for the Lease {name}"));
     let place = format!("leases.{GROUP} in namespace {namespace}{only}");
     let text = format!("missing permission: {} {place}", missing.join(", "));
     match missing {

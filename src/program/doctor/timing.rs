@@ -17,7 +17,7 @@ const SAMPLES: usize = 5;
 /// A TTL should allow for this many slow replies in a row.
 const REPLIES: u32 = 10;
 /// A monthly job may hold its lock for this long.
-pub(super) const LONGEST_HOLD: Duration = Duration::from_secs(32 * 24 * 3600);
+pub(super) const LONGEST_HOLD: Duration = Duration::from_hours(32 * 24);
 
 /// How the clock of this machine differs from the server's, such as "9s behind". `None` if they agree.
 pub(super) fn clock_difference(server: Timestamp) -> Option<String> {

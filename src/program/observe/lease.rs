@@ -26,7 +26,7 @@ use crate::{
 const KEEP: (&str, &str) = ("helm.sh/resource-policy", "keep");
 
 /// A longer TTL is reported as a problem. A minimum hold may be longer.
-pub(crate) const LONGEST_TTL: Duration = Duration::from_secs(24 * 60 * 60);
+pub(crate) const LONGEST_TTL: Duration = Duration::from_hours(24);
 
 /// How many bytes of a stream's name are kept. A name that is cut here is still too long to be valid.
 const STREAM_KEPT: usize = 1100;

@@ -291,11 +291,7 @@ pub(crate) fn add_condition(status: &mut ChangeStreamLeaderStatus, type_: &str, 
     status.conditions.push(meta::Condition {
         type_: type_.to_owned(),
         status: truth(condition.is_true).to_owned(),
-        reason: condition
-            .reason
-            .as_ref()
-            .map(Reason::to_string)
-            .unwrap_or_default(),
+        reason: condition.reason.as_ref().map_or_default(Reason::to_string),
         message: condition.message.to_string(),
         observed_generation: status.observed_generation,
         last_transition_time: Time(condition.since),

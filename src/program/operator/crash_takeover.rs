@@ -276,9 +276,7 @@ pub(crate) fn condition(
         );
         Condition::new(Reason::PodNotFound, text, now)
     } else {
-        let labels = selector
-            .map(|selector| format!(" and matches {selector}"))
-            .unwrap_or_default();
+        let labels = selector.map_or_default(|selector| format!(" and matches {selector}"));
         let text = format!(
             "The operator releases the lock when the leader's container ends, if its Pod is in this namespace{labels}."
         );

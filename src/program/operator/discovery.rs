@@ -38,10 +38,10 @@ pub(crate) const SUFFIX: &str = ".discovered";
 /// Timestamps can be wrong, so the operator deletes a Lease only after it has itself seen the Lease unused: for
 /// `--delete-unused-leases-after`, but at most this long. Without the cap, an operator that restarts daily might never delete a
 /// Lease.
-const LONGEST_OBSERVATION: Duration = Duration::from_secs(60 * 60);
+const LONGEST_OBSERVATION: Duration = Duration::from_hours(1);
 
 /// How soon to try again if the API server refuses an object for another tool's Lease. Some platforms allow none in their own namespaces.
-const RETRY_AFTER_REFUSAL: Duration = Duration::from_secs(10 * 60);
+const RETRY_AFTER_REFUSAL: Duration = Duration::from_mins(10);
 
 /// Creates an object for the Lease if there is none, completes pending adoptions, or deletes the Lease if it is unused.
 pub(crate) async fn reconcile(controller: &Controller, lease: &ObservedLease) -> kube::Result<Action> {

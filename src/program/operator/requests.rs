@@ -228,7 +228,7 @@ impl Requests {
         };
         failing.retain(|_, failure| failure.at.elapsed() < REFUSAL_LOG_INTERVAL);
         let known = failing.remove(kind);
-        let mut last_logged = known.map(|known| known.last_logged).unwrap_or_default();
+        let mut last_logged = known.map_or_default(|known| known.last_logged);
         let is_refusal = matches!(problem, Problem::Refused(_));
         let every = if is_refusal {
             REFUSAL_LOG_INTERVAL

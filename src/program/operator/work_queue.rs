@@ -25,7 +25,7 @@ use crate::support::{backoff::backoff, mutex::lock};
 /// The backoff after the first failure. After a conflict, the watch normally enqueues the newer version much earlier.
 const INITIAL_BACKOFF: Duration = Duration::from_secs(2);
 /// The cap on requeue delays. They are derived from TTLs, which may be too long for a timer.
-const MAX_REQUEUE_DELAY: Duration = Duration::from_secs(24 * 60 * 60);
+const MAX_REQUEUE_DELAY: Duration = Duration::from_hours(24);
 
 /// Names an object or a Lease.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]

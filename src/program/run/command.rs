@@ -216,10 +216,7 @@ impl Supervisor {
             .env("LEASEWARDEN_HOLDER", leadership.instance())
             .env(
                 "LEASEWARDEN_TOKEN",
-                leadership
-                    .token()
-                    .map(|token| token.to_string())
-                    .unwrap_or_default(),
+                leadership.token().map_or_default(|token| token.to_string()),
             )
             .env(
                 "LEASEWARDEN_EXPIRES_FILE",

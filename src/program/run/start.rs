@@ -140,7 +140,7 @@ async fn lead(
             .serve(address, &args.stream, standbys, readiness)
             .await?;
     }
-    let label = labeler.map(Label::start).unwrap_or_default();
+    let label = labeler.map_or_default(Label::start);
     let code = take_turns(
         &args,
         grace_period,

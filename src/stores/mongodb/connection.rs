@@ -43,7 +43,7 @@ const WATCH_AGAIN: Duration = Duration::from_secs(30);
 /// How long the server keeps a change stream poll open. By default, even a leader that was once a standby would poll each second.
 const WATCH_WAIT: Duration = Duration::from_secs(30);
 /// How long the last token of a stream is kept. After that, the clock alone gives a higher one.
-const TOKEN_RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
+const TOKEN_RETENTION: Duration = Duration::from_hours(7 * 24);
 
 /// Our defaults for `maxPoolSize`, `maxConnecting` and `maxIdleTimeMS`. The driver's are 10 connections, opened two at a time, which is too
 /// slow for jobs that are due at once on a distant server. `pool.rs` decides how much of this is used.

@@ -25,7 +25,7 @@ use crate::{
 
 const SEED: u64 = 1;
 const STEPS: usize = 450;
-const TTL: Duration = Duration::from_secs(86_400);
+const TTL: Duration = Duration::from_hours(24);
 const INSTANCES: [&str; 4] = ["a_1", "a_2", "b_1", "paused: repair (kim)"];
 
 #[derive(Debug)]

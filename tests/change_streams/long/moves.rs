@@ -86,7 +86,7 @@ async fn prove(shop: &Shop, in_transactions: bool) {
 }
 
 async fn insert_forever(shop: &Shop) {
-    for id in 0.. {
+    for id in 0..=i32::MAX {
         shop.insert([id]).await;
         sleep(INTERVAL).await;
     }

@@ -45,7 +45,7 @@ impl Cpu {
 fn ticks(pid: u32) -> io::Result<u64> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat"))?;
     // The program's name, in parentheses, may contain anything.
-    let rest = stat.rsplit_once(')').map(|(_, rest)| rest).unwrap_or_default();
+    let rest = stat.rsplit_once(')').map_or_default(|(_, rest)| rest);
     let fields: Vec<&str> = rest.split_whitespace().collect();
     let field = |n: usize| fields.get(n).and_then(|f| f.parse::<u64>().ok());
     match (field(11), field(12)) {

@@ -22,7 +22,7 @@ pub enum Error {
     #[error(
         "{missing} must be built once, but there is no `go` on PATH. Do one of these:\n  \
          - install micromamba (https://mamba.readthedocs.io), which gets the default version in seconds\n  \
-         - install Go 1.26 or newer (https://go.dev/dl); the first build takes about 13 minutes on two cores\n  \
+         - install Go 1.27 or newer (https://go.dev/dl); the first build takes about 13 minutes on two cores\n  \
          - KUBEBUILDER_ASSETS=DIR, a folder that holds etcd, kube-apiserver and kubectl \
          (kube-controller-manager too, if owner references and deletion of namespaces matter)\n  \
          - TEST_ASSET_ETCD, TEST_ASSET_KUBE_APISERVER, TEST_ASSET_KUBECTL, TEST_ASSET_KUBE_CONTROLLER_MANAGER=FILE, \
@@ -39,7 +39,7 @@ pub enum Error {
     /// A program that is no part of a control plane must be built, but Go is not installed.
     #[error(
         "{program} must be built once, but there is no `go` on PATH. Do one of these:\n  \
-         - install Go 1.26 or newer (https://go.dev/dl); the first build takes a minute or two\n  \
+         - install Go 1.27 or newer (https://go.dev/dl); the first build takes a minute or two\n  \
          - {variable}=FILE\n  \
          - {cache}=DIR, a cache that was built on another machine of the same kind (now: {folder})",
         variable = crate::assets::variable_of(program),

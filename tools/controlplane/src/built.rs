@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 /// The path of a program of this workspace, such as `leasewarden` or `examples/worker`. `None` if it is not built.
 pub fn find_built(name: &str) -> Option<PathBuf> {
-    // `make` names a program to all tests. From 1.94, cargo does so too, to the integration tests of a package that has one.
+    // `make` names a program to all tests. Cargo does so too, to the integration tests of a package that has one.
     let named =
         env::vars_os().find(|(variable, _)| variable.as_encoded_bytes().starts_with(b"CARGO_BIN_EXE_"));
     if let Some((_, program)) = named {

@@ -111,9 +111,7 @@ impl Process {
 
 /// The last lines of a log, or a note that it is empty.
 pub(crate) fn tail(log: &Path, lines: usize) -> String {
-    let text = std::fs::read(log)
-        .map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
-        .unwrap_or_default();
+    let text = std::fs::read(log).map_or_default(|bytes| String::from_utf8_lossy(&bytes).into_owned());
     let all: Vec<_> = text.lines().collect();
     match &all[all.len().saturating_sub(lines)..] {
         [] => format!("({} is empty)", log.display()),

@@ -2,10 +2,10 @@
 
 /// Call this before you create a client or a server with TLS. A [`ControlPlane`](crate::ControlPlane) has done so.
 ///
-/// From 3.11, the MongoDB driver brings a second provider. Then rustls panics unless one of them is chosen.
+/// The workspace has two providers, so rustls panics unless one is chosen. This is the library's default, while the program uses the other.
 #[allow(
     deprecated,
-    reason = "rustls 0.23.48 deprecates ring, but the program uses it too"
+    reason = "rustls 0.23.48 deprecates ring, but it is the library's default"
 )]
 pub fn choose_tls_provider() {
     // This fails only if a provider is already chosen.

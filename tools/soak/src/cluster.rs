@@ -247,7 +247,7 @@ impl Cluster {
         let Some(stream) = self.turns.take(&Group::ALL, random) else {
             return Ok(false);
         };
-        self.output.log(format_args!("edits {}: {patch}", &*stream));
+        self.output.log(format_args!("edits {}: {patch}", *stream));
         let lease = self.lease(&stream);
         let request = http::Request::patch(&lease).header("content-type", "application/merge-patch+json");
         let request = request.body(serde_json::to_vec(patch)?)?;

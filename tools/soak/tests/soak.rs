@@ -50,7 +50,7 @@ async fn passes(args: &[&str]) -> String {
     let _turn = TURN.lock().await;
     let mut soak = soak(ROOT);
     let soak = soak.args(args).args(["--at-most", "10m"]);
-    let output = output_within(Duration::from_secs(20 * 60), soak).await;
+    let output = output_within(Duration::from_mins(20), soak).await;
     println!("{output}");
     let kept = output.stderr.split_once("the evidence is in ");
     let failures = kept.map(|(_, folder)| {

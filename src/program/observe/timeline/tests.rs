@@ -76,10 +76,7 @@ fn in_a_store_that_is_polled_the_last_expiry_tells_how_a_leadership_ended() {
         ("a", true, None, 60, Ended::Unknown, None),
     ] {
         let mut timeline = led_by(holder, 1);
-        let mut seen = next
-            .clone()
-            .map(|next| Observation::held(next, None))
-            .unwrap_or_default();
+        let mut seen = next.clone().map_or_default(|next| Observation::held(next, None));
         seen.follow(
             &Observation {
                 work: reports.then(Box::default),

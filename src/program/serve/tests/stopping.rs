@@ -194,7 +194,7 @@ async fn a_service_leads_again_beside_a_late_job_but_its_own_locks_do_not_delay_
         let service = server.hold("orders", Work::Service).await;
         let overlapping_locks = async {
             let mut held = server.hold("inner-0", Work::Nested).await;
-            for number in 1.. {
+            for number in 1..=u32::MAX {
                 sleep(secs(1.0)).await;
                 let next = server.hold(&format!("inner-{number}"), Work::Nested).await;
                 drop(std::mem::replace(&mut held, next));

@@ -147,8 +147,10 @@ fn pipeline(rng: &mut Rng) -> Vec<Document> {
         doc! { "$unset": ["fullDocument.payload", "ns", "clusterTime"] },
     ];
     let mut stages = Vec::new();
-    stages.extend(Some(pick(rng, filters)).filter(|_| !one_in(rng, 3)));
-    stages.extend(Some(pick(rng, changes)).filter(|_| one_in(rng, 3)));
+    let filter = pick(rng, filters);
+    stages.extend((!one_in(rng, 3)).then_some(filter));
+    let change = pick(rng, changes);
+    stages.extend(one_in(rng, 3).then_some(change));
     stages.extend(one_in(rng, 3).then(|| doc! { "$changeStreamSplitLargeEvent": {} }));
     stages
 }

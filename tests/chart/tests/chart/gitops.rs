@@ -173,7 +173,7 @@ fn health(object: &Value) -> Value {
     let (script, _) = rest.split_once("```").unwrap();
     let lua = Lua::new();
     // Like Argo CD, leave out fields that are null.
-    let options = mlua::SerializeOptions::new()
+    let options = mlua::serde::SerializeOptions::new()
         .serialize_none_to_null(false)
         .serialize_unit_to_null(false);
     lua.globals()

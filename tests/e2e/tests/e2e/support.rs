@@ -64,7 +64,7 @@ impl Namespace {
     /// The status of a `ChangeStreamLeader`, or null if there is none.
     pub(crate) fn status(&self, name: &str) -> Value {
         let object = node().json(&["get", "csleaders", "-n", &self.0, name]);
-        object.map(|object| object["status"].clone()).unwrap_or_default()
+        object.map_or_default(|object| object["status"].clone())
     }
 
     /// Waits until the status shows a leader that is not one of these, and returns it.
@@ -212,10 +212,7 @@ pub(crate) fn workers(namespace: &Namespace, account: &str, replicas: u32) {
 
 /// The Pod of an instance. An instance id is the Pod's name and a random part.
 pub(crate) fn pod_of(holder: &str) -> String {
-    holder
-        .rsplit_once('_')
-        .map(|(pod, _)| pod.to_owned())
-        .unwrap_or_default()
+    holder.rsplit_once('_').map_or_default(|(pod, _)| pod.to_owned())
 }
 
 /// Writes a command's output to `target/e2e`, so that you can read it, or show it in the docs.

@@ -1,7 +1,7 @@
 // An elector on client-go's leader election, to set Leasewarden beside. See main.go.
 module controlplane.local/client-go
 
-go 1.26.0
+go 1.27.0
 
 require (
 	golang.org/x/sys v0.47.0

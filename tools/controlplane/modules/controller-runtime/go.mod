@@ -1,7 +1,7 @@
 // A controller on controller-runtime, to set Leasewarden beside. See main.go.
 module controlplane.local/controller-runtime
 
-go 1.26.0
+go 1.27.0
 
 require (
 	golang.org/x/sys v0.47.0

@@ -13,7 +13,7 @@ use leasewarden_controlplane::{Error, build_programs, locate, supervise};
 /// A real Kubernetes control plane for tests
 ///
 /// The first run installs etcd, kube-apiserver, kube-controller-manager and kubectl from conda-forge into ~/.cache/leasewarden.
-/// Without micromamba, mamba or conda, Go 1.26 builds them, in about 13 minutes on two cores. Then a control plane is ready in a
+/// Without micromamba, mamba or conda, Go 1.27 builds them, in about 13 minutes on two cores. Then a control plane is ready in a
 /// few seconds. It listens only on 127.0.0.1. All its files are in one temporary folder, which is deleted at the end.
 #[derive(Debug, Parser)]
 #[command(after_help = EXAMPLES)]

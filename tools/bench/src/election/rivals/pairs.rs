@@ -4,6 +4,7 @@
 //! over the pairs, so that no figure depends on luck.
 
 use std::{
+    f64::consts::GOLDEN_RATIO,
     path::Path,
     thread::{self, sleep},
     time::{Duration, Instant},
@@ -22,9 +23,6 @@ use crate::{
 
 /// Pairs begin one after the other. With all at once, those of the quick client-go would overload the API server.
 const APART: Duration = Duration::from_secs(1);
-
-/// Multiples of the golden ratio fill a range evenly, in an order that has nothing to do with their own.
-const GOLDEN_RATIO: f64 = 1.618_033_988_749_895;
 
 /// Calls `measure` for each item in a thread of its own.
 pub(super) fn at_once<I: Send, T: Send>(
@@ -105,6 +103,7 @@ impl Trial<'_> {
         let leader = side.start(kubeconfig, lease, "leader", one, for_leader)?;
         leads(&leader, 1)?;
         let elected = Instant::now();
+        // Multiples of the golden ratio fill a range evenly, in an order that has nothing to do with their own.
         sleep(
             side.period()
                 .mul_f64((f64::from(self.nth) * GOLDEN_RATIO).fract()),
