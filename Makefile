@@ -47,7 +47,7 @@ endif
 CHECK_QUICK := fmt-check lint-scripts spelling links dependencies
 CHECK_COMPILED := clippy docs released-api lint-clients
 RELEASE_CHECK := test-release test-recovery test-1.32 test-bare test-newest test-oldest recording-check features \
-  consumer package lint-rivals oldest-rust other-systems install-check docker-build-check dist dist-check e2e-release
+  consumer package lint-rivals other-systems install-check docker-build-check dist dist-check e2e-release
 
 help:
 	@awk 'BEGIN { FS = ":.*## " } /^##@/ { print substr($$0, 5) } /^[a-z0-9-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' Makefile
@@ -237,9 +237,6 @@ package:
 
 lint-rivals:
 	cargo clippy --locked $(RIVALS) --all-features --target-dir $(TARGET) -- -D warnings
-
-oldest-rust:
-	$(call with,cargo) cargo --config "target.'cfg(unix)'.linker='cc'" check $(WORKSPACE) --all-targets
 
 other-systems:
 	hack/other-systems.sh

@@ -3,6 +3,7 @@
 # compile exactly what has changed. This needs root, but no container engine, and pulls no image: it makes its own base images.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+source hack/machine.sh
 
 die() {
     echo "docker-build-check: $*" >&2
@@ -17,8 +18,7 @@ esac
 for program in buildah mmdebstrap "qemu-$other_cpu"; do
     command -v "$program" >/dev/null || die "$program is missing. Run: apt-get install buildah mmdebstrap debian-archive-keyring qemu-user"
 done
-# Unlike your own Rust, this one has the standard library for both processors.
-rustc=$(hack/tools.sh rustc@1.94.0)
+add_rust_target "$other_cpu-unknown-linux-gnu"
 
 work=$(mktemp -d)
 trap 'buildah rm --all >/dev/null || true; rm -rf --one-file-system "$work"' EXIT
@@ -30,7 +30,8 @@ buildah() {
 }
 
 make_base_images() {
-    local base root rust=${rustc%/bin/rustc} target=$other_cpu-unknown-linux-gnu
+    local base root rust target=$other_cpu-unknown-linux-gnu
+    rust=$(rustc --print sysroot)
     base=$(buildah from scratch)
     mmdebstrap --quiet --variant=apt bookworm "$work/debian.tar"
     buildah add --quiet "$base" "$work/debian.tar" /
@@ -112,7 +113,7 @@ check_cross_compilation() {
 
 check_example() {
     local context=--build-context=leasewarden=../leasewarden files
-    cp -r "$work/leasewarden/examples/shipping" "$work/"
+    cp -R "$work/leasewarden/examples/shipping" "$work/"
     mkdir -p "$work"/{leasewarden,shipping}/target
     touch "$work"/{leasewarden,shipping}/target/huge
     build shipping 'first build' '.* shipping' "$context"

@@ -43,7 +43,7 @@ if [ "${1:-}" = --inside ]; then
     if [ "$code" != 0 ] && [ -n "${LEASEWARDEN_E2E_KEEP_LOGS:-}" ]; then
         mkdir -p "$LEASEWARDEN_E2E_KEEP_LOGS"
         cp /run/e2e/*.log "$LEASEWARDEN_E2E_KEEP_LOGS/" || true
-        cp -r /run/e2e/pod-logs "$LEASEWARDEN_E2E_KEEP_LOGS/" || true
+        cp -R /run/e2e/pod-logs "$LEASEWARDEN_E2E_KEEP_LOGS/" || true
     fi
     exit "$code"
 fi
@@ -51,7 +51,7 @@ fi
 [ "$(id -u)" = 0 ] || die "root is needed, for namespaces and containerd: sudo -E make e2e"
 missing=()
 for program in containerd:containerd ctr:containerd runc:runc iptables:iptables ipset:ipset ip:iproute2 unshare:util-linux \
-    setpriv:util-linux cc:gcc faketime:faketime pgrep:procps curl:curl /usr/bin/python3:python3; do
+    setpriv:util-linux cc:gcc faketime:faketime pgrep:procps curl:curl; do
     command -v "${program%%:*}" >/dev/null || missing+=("${program##*:}")
 done
 [ -x /usr/lib/cni/bridge ] || missing+=(containernetworking-plugins)
@@ -178,7 +178,7 @@ mkdir "$work/images"
 hack/image.sh "$work/images/leasewarden.tar" "ghcr.io/leasewarden/leasewarden:$version" "$work/bin/leasewarden"
 hack/image.sh "$work/again.tar" "ghcr.io/leasewarden/leasewarden:$version" "$work/bin/leasewarden" >/dev/null
 cmp "$work/images/leasewarden.tar" "$work/again.tar" || die "two images of the same program differ"
-! readelf --program-headers "$work/bin/leasewarden" | grep -q INTERP || die "the program is not static"
+[[ $(readelf --program-headers "$work/bin/leasewarden") != *INTERP* ]] || die "the program is not static"
 hack/image.sh "$work/images/coordinator.tar" leasewarden.local/coordinator:1 "$BIN/examples/coordinator"
 hack/image.sh "$work/images/shipping.tar" docker.io/library/shipping:1 "$BIN/examples/shipping"
 hack/guide-images.sh "$work/images" "$work/bin/leasewarden" "$BIN/examples/order_server"

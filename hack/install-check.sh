@@ -25,7 +25,7 @@ leads() { # arguments of cargo install...
 }
 leads --locked --path crate
 leads --locked --git "file://$repository" --rev "$commit" leasewarden
-# From 1.100, cargo would use this file without --locked too.
+# Cargo would use this file without --locked too.
 rm crate/Cargo.lock
 leads --path crate
 leads --git "file://$repository" --rev "$commit" leasewarden

@@ -15,8 +15,7 @@ share_build_folders() {
     metadata=$(cargo metadata --no-deps --format-version 1)
     CARGO_TARGET_DIR=$(sed -n 's/.*"target_directory":"\([^"]*\)".*/\1/p' <<<"$metadata")
     CARGO_BUILD_BUILD_DIR=$(sed -n 's/.*"build_directory":"\([^"]*\)".*/\1/p' <<<"$metadata")
-    # Before 1.91, cargo has only one folder.
-    export CARGO_TARGET_DIR CARGO_BUILD_BUILD_DIR=${CARGO_BUILD_BUILD_DIR:-$CARGO_TARGET_DIR}
+    export CARGO_TARGET_DIR CARGO_BUILD_BUILD_DIR
 }
 
 # Ends the script unless this machine can compile the workspace.
@@ -33,6 +32,10 @@ require_compilers() {
         return 0
     fi
     exit 1
+}
+
+add_rust_target() { # target
+    [ -d "$(rustc --print target-libdir --target "$1")" ] || rustup target add "$1"
 }
 
 # Prints the path of a tool of hack/tools.sh, and installs it if necessary. If this machine has no installer, it fails without a message.
@@ -75,7 +78,7 @@ how_to_get() { # tool
 
 how_to_get_api_server() { # target of make
     local go=
-    ! type -P go >/dev/null || go=", or let Go 1.26 build one in 15 minutes: make $1 LEASEWARDEN_KUBERNETES=1.37"
+    ! type -P go >/dev/null || go=", or let Go 1.27 build one in 15 minutes: make $1 LEASEWARDEN_KUBERNETES=1.37"
     if [ -n "$(given_api_server)" ]; then
         echo "correct or unset KUBEBUILDER_ASSETS and TEST_ASSET_KUBE_APISERVER: $(given_api_server) is no program"
     else

@@ -3,10 +3,7 @@
 # Also checks the third-party notices, because these systems have crates of their own.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-
-RUSTC=$(hack/tools.sh rustc)
-export RUSTC PATH=${RUSTC%/*}:$PATH
-host=$(rustc -vV | sed -n 's/^host: //p')
+source hack/machine.sh
 
 # A check needs no C objects, so this compiler and archiver only creates its output. A fixed path keeps cargo's cache valid.
 no_compiler=$(realpath -m "${CARGO_TARGET_DIR:-target}/no-compiler")
@@ -19,16 +16,18 @@ for argument; do
     esac
 done
 SH
-ring=ring_core_$(cargo pkgid ring | sed 's/.*@//; s/\./_/g')_
+version() { cargo pkgid "$1" | sed 's/.*@//; s/\./_/g'; }
+ring=ring_core_$(version ring)_
 
 notices=$(mktemp -d)
 trap 'rm -rf "$notices"' EXIT
 cp LICENSE "$notices"
 
 check() { # target, options...
+    add_rust_target "$1"
     hack/notices.py "$notices" "$1"
     hack/notices-check.sh "$notices" "$1"
-    env {CC,AR}"_${1//-/_}=$no_compiler" "CARGO_TARGET_$(tr a-z- A-Z_ <<<"$host")_LINKER=cc" \
+    env {CC,AR}"_${1//-/_}=$no_compiler" \
         cargo check --locked --config "target.$1.$ring.rustc-link-lib=[]" --target "$@"
 }
 check aarch64-apple-darwin --features "${FEATURES:?run it by: make other-systems}" \

@@ -4,7 +4,7 @@
 #   hack/with-crates.sh newest COMMAND...   the newest version of each crate that Cargo.toml and this machine's compiler admit
 #   hack/with-crates.sh oldest COMMAND...   the oldest driver of each store that Cargo.toml admits
 #
-# The copy also has cargo's new layout, and a build folder of its own. So a test fails there if it assumes where cargo keeps its files.
+# The copy also has a build folder of its own. So a test fails there if it assumes where cargo keeps its files.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 source hack/machine.sh
@@ -15,8 +15,6 @@ share_build_folders
 copy=$CARGO_TARGET_DIR/$crates/source
 export CARGO_TARGET_DIR=$CARGO_TARGET_DIR/$crates/target CARGO_BUILD_BUILD_DIR=$CARGO_BUILD_BUILD_DIR/$crates/build
 rust=$("${RUSTC:-rustc}" --version | cut -d ' ' -f 2 | cut -d - -f 1)
-# From 1.100, it is the only layout.
-[ "$(cut -d . -f 2 <<<"$rust")" -ge 100 ] || export RUSTC_BOOTSTRAP=1 CARGO_UNSTABLE_BUILD_DIR_NEW_LAYOUT=true
 
 rm -rf "$copy"
 mkdir -p "$copy"

@@ -56,5 +56,5 @@ jobs:
       - uses: actions/checkout@v7.0.1
         with:
           persist-credentials: false
-      - run: rustup toolchain install 1.96 --profile minimal && rustup default 1.96
+      - run: rustup toolchain install 1.100 --profile minimal && rustup default 1.100
       - run: CI=false make demo test

@@ -57,8 +57,8 @@ jobs:
       - uses: actions/checkout@v7.0.1
         with:
           persist-credentials: false
-      - run: rustup toolchain install 1.96 --profile minimal && rustup default 1.96
-      - run: cargo build --locked --profile lto -p leasewarden --features cli --bin leasewarden
+      - run: rustup toolchain install 1.100 --profile minimal && rustup default 1.100
+      - run: cargo build --locked --profile lto -p leasewarden --no-default-features --features cli --bin leasewarden
         env:
           # So that users need no Visual C++ runtime.
           CARGO_TARGET_X86_64_PC_WINDOWS_MSVC_RUSTFLAGS: -C target-feature=+crt-static
@@ -99,7 +99,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v7.0.0
         with:
-          go-version: "1.26"
+          go-version: "1.27"
           cache: false
       - uses: actions/download-artifact@v8.0.1
         with:

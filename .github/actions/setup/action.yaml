@@ -3,7 +3,7 @@ description: Installs Rust, Go and the programs for the tests, and restores what
 inputs:
   rust:
     description: The version of Rust. Releases are built with the default
-    default: "1.96"
+    default: "1.100"
   tests:
     description: Whether to prepare the machine for the tests
     default: "true"
@@ -22,7 +22,7 @@ runs:
         rustup default "$RUST"
     - uses: actions/setup-go@v7.0.0
       with:
-        go-version: "1.26"
+        go-version: "1.27"
         cache: false
     # The API server, kubectl and the tools for the checks are installed only once for each list of versions.
     - uses: actions/cache@v6.1.0
@@ -38,6 +38,11 @@ runs:
       with:
         micromamba-version: 2.9.0-0
         init-shell: none
+    - name: Install Python, Node.js and Java, which are too old on the runner
+      shell: bash
+      run: |
+        hack/tools.sh python node mvn | xargs dirname >>"$GITHUB_PATH"
+        echo JAVA_HOME= >>"$GITHUB_ENV"
     - name: Install programs for the tests
       if: inputs.tests == 'true'
       shell: bash
