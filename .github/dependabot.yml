@@ -8,11 +8,8 @@ updates:
     directory: /
     schedule:
       interval: monthly
-    # Cargo.toml binds our users, so its requirements stay wide. It also says why our own MongoDB driver stays behind.
+    # Cargo.toml binds our users, so its requirements stay wide.
     versioning-strategy: lockfile-only
-    ignore:
-      - dependency-name: mongodb
-        versions: [">=3.11"]
     groups:
       compatible:
         update-types: [minor, patch]

@@ -18,7 +18,7 @@ tar --extract --strip-components=1 --directory crate --file target/package/lease
 
 leads() { # arguments of cargo install...
     rm -rf root
-    cargo install --quiet --debug --root root --features cli "$@" 2>&1 | tee log
+    cargo install --quiet --debug --root root --no-default-features --features cli "$@" 2>&1 | tee log
     ! grep -q '^warning' log || { echo "install-check: cargo install $* has printed a warning" >&2 && exit 1; }
     token=$(root/bin/leasewarden run orders --store "local:$work/locks.db" -- printenv LEASEWARDEN_TOKEN)
     echo "install-check: cargo install $*: led with token $token"

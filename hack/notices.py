@@ -118,7 +118,7 @@ def glibc(target: str) -> Component:
         package = run("dpkg-query", "--search", library).partition(": ")[0]
         files = [Path("/usr/share/doc", package.partition(":")[0], "copyright"), LGPL]
         texts = {file.name: read(file) for file in files}
-    except FileNotFoundError, subprocess.CalledProcessError:
+    except (FileNotFoundError, subprocess.CalledProcessError):
         warn_of_missing(f"the licence of {library}")
         return Component("glibc", GLIBC.format(source="https://sourceware.org/glibc/"), {})
     # A package for cross-compilation names its glibc in Built-Using.

@@ -32,4 +32,4 @@ check() { # target, options...
 }
 check aarch64-apple-darwin --features "${FEATURES:?run it by: make other-systems}" \
     -p leasewarden -p leasewarden-demo -p leasewarden-controlplane --all-targets
-check x86_64-pc-windows-msvc --features cli
+check x86_64-pc-windows-msvc --no-default-features --features cli

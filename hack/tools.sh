@@ -130,7 +130,8 @@ choose() { # NAME or NAME@VERSION
     local needs=
     while read -r name kind version options; do
         [ "$1" = "$name" ] || [ "$1" = "$name@$version" ] || continue
-        folder=$root/$name-$version
+        # Other packages beside the program need another installation.
+        folder=$root/$name-$version${options:+-$(cksum <<<"$options" | cut -d ' ' -f 1)}
         if [ -x "$folder/bin/$name" ] || installer "$kind" >/dev/null; then
             return
         fi

@@ -90,7 +90,7 @@ fn explain_distrust(error: BoxError) -> BoxError {
 /// Installs a default TLS provider if none is set. Without one, rustls panics if another dependency enables a second provider.
 #[allow(
     deprecated,
-    reason = "rustls 0.23.48 deprecates ring, but the program has chosen it"
+    reason = "rustls 0.23.48 deprecates ring, but the user's features have chosen it"
 )]
 pub(crate) fn choose_tls_provider() {
     #[cfg(feature = "aws-lc-rs")]

@@ -2,7 +2,7 @@
 
 "use strict";
 
-const { inspect, types } = require("./builtins.js").util;
+const { inspect } = require("./builtins.js").util;
 
 /**
  * @template T
@@ -22,7 +22,7 @@ function attempt(read, fallback) {
  * @param {unknown} value
  * @returns {value is Error}
  */
-const isError = (value) => value instanceof Error || types.isNativeError(value);
+const isError = (value) => value instanceof Error || Error.isError(value);
 
 /**
  * Whether one of these signals has caused the error.

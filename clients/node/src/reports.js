@@ -83,8 +83,8 @@ class Reports {
 
   /** @param {unknown} message */
   fail(message) {
-    // The buffer replaces half of a surrogate pair, which the server cannot read.
-    if (!this.hasFailed) this.#outcome = { outcome: "failed", message: Buffer.from(String(message).slice(0, MESSAGE_MAX)).toString() };
+    // The server cannot read half of a surrogate pair.
+    if (!this.hasFailed) this.#outcome = { outcome: "failed", message: String(message).slice(0, MESSAGE_MAX).toWellFormed() };
   }
 
   /**

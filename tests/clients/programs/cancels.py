@@ -95,6 +95,6 @@ async def main() -> None:
 
 # A process that starts in the background ignores SIGINT.
 signal.signal(signal.SIGINT, signal.default_int_handler)
-with suppress(KeyboardInterrupt, LookupError, asyncio.TimeoutError):
+with suppress(KeyboardInterrupt, LookupError, TimeoutError):
     asyncio.run(main())
 sys.stdin.read()

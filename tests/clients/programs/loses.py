@@ -25,7 +25,8 @@ async def next_order() -> int:
 
 async def orders() -> AsyncIterator[int]:
     while True:
-        yield await asyncio.wait_for(next_order(), 5)
+        # Without the task, this loop would never let the event loop run.
+        yield await asyncio.wait_for(asyncio.create_task(next_order()), 5)
 
 
 async def work(leadership: aio.Leadership) -> None:

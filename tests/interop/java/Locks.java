@@ -10,7 +10,7 @@ import java.io.InputStreamReader;
 import java.util.Date;
 import java.util.List;
 import org.bson.Document;
-import redis.clients.jedis.JedisPooled;
+import redis.clients.jedis.RedisClient;
 
 /**
  * Locks as FlowWarden has them: the same records, and the same conditions. The clock of this process decides, and it may be wrong.
@@ -28,7 +28,7 @@ class Locks {
         boolean release(String stream, String instance);
     }
 
-    record Redis(JedisPooled redis) implements Store {
+    record Redis(RedisClient redis) implements Store {
         private static final String IF_MINE = "if redis.call('HGET', KEYS[1], 'instanceId') == ARGV[1] then ";
         private static final String EXPIRE = "redis.call('PEXPIREAT', KEYS[1], ARGV[2]) return 1 ";
 
@@ -86,7 +86,7 @@ class Locks {
 
     static Store connect(String url) {
         if (url.startsWith("redis")) {
-            return new Redis(new JedisPooled(url));
+            return new Redis(RedisClient.create(url));
         }
         var database = new ConnectionString(url).getDatabase();
         return new Mongo(MongoClients.create(url).getDatabase(database == null ? "test" : database).getCollection("_fw_locks"));

@@ -43,7 +43,7 @@ const AUTHORITY_KEY: &str = "pki/ca.key";
 impl Authority {
     /// Creates an authority, and writes its key and certificate to `folder`.
     pub(crate) fn create(folder: &Path) -> Result<Self, Error> {
-        let key = KeyPair::generate()?;
+        let key = new_key()?;
         let parameters = authority_parameters();
         write(
             &folder.join(AUTHORITY_CERTIFICATE),
@@ -104,13 +104,18 @@ impl Authority {
     fn sign(&self, mut parameters: CertificateParams) -> Result<Identity, Error> {
         parameters.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         parameters.use_authority_key_identifier_extension = true;
-        let key = KeyPair::generate()?;
+        let key = new_key()?;
         let certificate = parameters.signed_by(&key, &self.issuer)?.pem();
         Ok(Identity {
             certificate,
             key: key.serialize_pem(),
         })
     }
+}
+
+/// Each connection checks signatures, and Go takes several times as long with P-384, the default of rcgen.
+fn new_key() -> Result<KeyPair, rcgen::Error> {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
 }
 
 fn authority_parameters() -> CertificateParams {
@@ -132,7 +137,7 @@ pub(crate) fn write_identity(folder: &Path, name: &str, identity: &Identity) -> 
 
 /// Writes the keys that sign the tokens of service accounts, to `pki/sa.key` and `pki/sa.pub`.
 pub(crate) fn write_service_account_key(folder: &Path) -> Result<(), Error> {
-    let key = KeyPair::generate()?;
+    let key = new_key()?;
     write(&folder.join("pki/sa.key"), &key.serialize_pem())?;
     write(&folder.join("pki/sa.pub"), &key.public_key_pem())
 }

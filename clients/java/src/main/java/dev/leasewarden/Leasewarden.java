@@ -395,7 +395,7 @@ public final class Leasewarden implements AutoCloseable {
         if (!options.hasMinHold() || !Duration.ZERO.equals(options.wait)) {
             return SILENCE;
         }
-        return Duration.ofMillis(Math.min(Math.max(options.minHold.toMillis() / 2, SHORTEST_SILENCE.toMillis()), SILENCE.toMillis()));
+        return Duration.ofMillis(Math.clamp(options.minHold.toMillis() / 2, SHORTEST_SILENCE.toMillis(), SILENCE.toMillis()));
     }
 
     private String cannotLead(String stream, Object reason) {
@@ -586,8 +586,6 @@ public final class Leasewarden implements AutoCloseable {
     }
 
     static void startDaemon(Runnable task) {
-        var thread = new Thread(task, "leasewarden");
-        thread.setDaemon(true);
-        thread.start();
+        Thread.ofPlatform().name("leasewarden").daemon().start(task);
     }
 }

@@ -92,7 +92,7 @@ final class Turns {
         if (begun != null && System.nanoTime() - begun >= options.ttl.toNanos()) {
             backoff = 0;
         }
-        backoff = Math.min(Math.max(backoff * 2, PAUSE_MILLIS), LONGEST_PAUSE_MILLIS);
+        backoff = Math.clamp(backoff * 2, PAUSE_MILLIS, LONGEST_PAUSE_MILLIS);
         // So that replicas that fail together do not retry together.
         return ThreadLocalRandom.current().nextLong(backoff / 2, backoff + 1);
     }
