@@ -31,6 +31,9 @@ run_job("a", coroutine, min_hold=0)                                  => throws: 
 run_job("e", lambda l: coroutine(l), ttl=600, min_hold=0)            => throws: work is an async function
 run_job("h", lambda l: generator(l), ttl=600, min_hold=0)            => throws: the function of the lock 'h' has returned a generator
 run_job("i", lambda l: map(plain, [l]), ttl=600, min_hold=0)         => throws: the function of the lock 'i' has returned a lazy iterator
+run_job("m", lambda l: Popen(["true"]), ttl=600, min_hold=0)         => throws: the function of the lock 'm' has returned a process
+lock("n", 600)(lambda: [current_thread()])()                         => throws: the function of the lock 'n' has returned a process or a thread
+run_job("o", lambda l: (p := Popen(["true"]), p.wait()), ttl=600, min_hold=0) =>
 lead_until_shutdown("l", lambda l: generator(l), 600, restart=True, shutdown=stop) => throws: the function of the lock 'l'
 lead("j", 600)(plain)(None)                                          =>
 lock("k", 600)(lambda: (row for row in [1]))()                       => warning: the function of the lock 'k' has returned a generator
@@ -88,6 +91,8 @@ runJob("a", (async () => {})(), { minHoldMs: 0 })                    => throws: 
 runJob("a", async function* () {}, { minHoldMs: 0 })                 => throws: work must not be a generator
 runJob("e", () => (function* () {})(), { ttlMs: 600000, minHoldMs: 0 }) => throws: the lock "e" cannot cover the generator
 leadOnce("f", () => (async function* () {})(), { ttlMs: 600000 })    => throws: the lock "f" cannot cover the generator
+runJob("k", () => spawn("true"), { ttlMs: 600000, minHoldMs: 0 })    => throws: the lock "k" cannot cover the process
+withLock("l", () => new Promise((end, _, child = spawn("true")) => child.on("exit", () => end(child))), { ttlMs: 600000 }) =>
 withLock("g", () => [1].map(async () => {}), { ttlMs: 600000 })      =>
 leadUntilShutdown("j", () => (function* () {})(), { ttlMs: 600000, restart: true }) => throws: the lock "j" cannot cover the generator
 leadOnce("h", () => Promise.all([1].map(async () => {})), { ttlMs: 600000 }) =>
@@ -111,6 +116,8 @@ a job that restarts            => throws: restart is only for leadUntilShutdown
 a loop that gives up           => throws: leadUntilShutdown waits without a limit
 async work                     => warning: the work of "c" has returned while this process leads
 a future as the result         =>
+a running thread as the result => throws: the lock "k" cannot cover the process or thread
+a map with a failed future     => throws: no disk
 a Stream as the result         => warning: the lock "h" cannot cover the Stream
 a Stream with a step as the result => throws: the lock "i" cannot cover the Stream
 a wrapped interrupt            => throws: interrupted

@@ -76,7 +76,7 @@ export function lead(stream: string, options?: LeadOnceOptions): Promise<Leaders
 /**
  * Waits until this process leads, awaits `work`, and releases the lock. An error of `work` is reported as a failure, with its type only.
  * In each call that takes work, an array of promises as the result keeps the lock until all have settled, or the lock is lost. The first
- * rejection asks the others to stop, and becomes the work's error. A generator as the result is a `TypeError`.
+ * rejection asks the others to stop, and becomes the work's error. A generator or a running child process as the result is a `TypeError`.
  */
 export function leadOnce<T>(stream: string, work: (leadership: Leadership) => Promise<T> | T, options?: LeadOnceOptions): Promise<T>;
 

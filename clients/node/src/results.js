@@ -3,12 +3,15 @@
 "use strict";
 
 /** @import { Leadership } from "./leadership.js" */
-const { types } = require("./builtins.js").util;
+const { childProcess, util } = require("./builtins.js");
 const { attempt } = require("./errors.js");
 const { LONGEST_TIMER_MS } = require("./reports.js");
 
 /** @type {(value: unknown) => boolean} */
 const isThenable = (value) => attempt(() => typeof Object(value).then === "function", false);
+
+/** @type {(value: unknown) => boolean} */
+const stillRuns = (value) => attempt(() => value instanceof childProcess.ChildProcess && value.exitCode === null && !value.signalCode, false);
 
 /**
  * Wraps the work, so that it ends only when its result is complete.
@@ -21,8 +24,11 @@ const isThenable = (value) => attempt(() => typeof Object(value).then === "funct
 const completed = (stream, ttlMs, work) => async (leadership) => {
   const result = await work(leadership);
   const lock = `the lock ${JSON.stringify(stream)}`;
-  if (types.isGeneratorObject(result)) {
+  if (util.types.isGeneratorObject(result)) {
     throw leadership.refuse(`${lock} cannot cover the generator that its work returns. Iterate over it before you return`);
+  }
+  if ([result].flat().some(stillRuns)) {
+    throw leadership.refuse(`${lock} cannot cover the process that its work returns. Wait for it before you return`);
   }
   if (!Array.isArray(result) || !result.some(isThenable)) return result;
   // A query builder runs again at each `then`, so the caller gets the promise of this run instead.

@@ -6,6 +6,7 @@ import dev.leasewarden.Leasewarden;
 import dev.leasewarden.ShedLockProvider;
 import java.time.Duration;
 import java.time.Instant;
+import java.util.Map;
 import java.util.Scanner;
 import java.util.concurrent.CompletableFuture;
 import java.util.logging.Logger;
@@ -47,6 +48,9 @@ final class Mistakes {
             case "a loop that gives up" -> client.leadUntilShutdown("b", job.waitAtMost(ofSeconds(5)), leadership -> {});
             case "async work" -> client.leadUntilShutdown("c", job, leadership -> leadership.lost().thenRunAsync(client::shutdown));
             case "a future as the result" -> client.withLock("g", job, leadership -> CompletableFuture.supplyAsync(() -> 1));
+            case "a running thread as the result" -> client.withLock("k", job, leadership -> Thread.currentThread());
+            case "a map with a failed future" ->
+                client.withLock("l", job, leadership -> Map.of(1, CompletableFuture.failedFuture(new IllegalStateException("no disk"))));
             case "a Stream as the result" -> client.withLock("h", job, leadership -> Stream.of(1));
             case "a Stream with a step as the result" -> client.withLock("i", job, leadership -> Stream.of(1).peek(System.out::println));
             case "a wrapped interrupt" -> client.leadUntilShutdown("e", job.restart(), leadership -> {

@@ -260,6 +260,13 @@ def the_error_of_a_returned_future_is_raised_when_all_have_ended(stream: str) ->
 
 
 @promise
+def a_lock_waits_for_the_futures_in_a_dict(stream: str) -> None:
+    with ThreadPoolExecutor() as pool:
+        [(key, value)] = lock(stream)(lambda: {pool.submit(time.sleep, 0.3): pool.submit(time.sleep, 0.6)})().items()
+        assert key.done() and value.done()
+
+
+@promise
 def the_error_of_a_returned_future_asks_the_others_to_stop(stream: str) -> None:
     def work(leadership: Leadership) -> object:
         return [pool.submit(leadership.stopping.wait), pool.submit(divmod, 1, 0)]

@@ -4,12 +4,14 @@ import asyncio
 import logging
 import sys
 from datetime import timedelta
-from threading import Event
+from subprocess import Popen
+from threading import Event, current_thread
 
 import leasewarden
 from leasewarden import aio
 
 said = []
+imported = {"aio": aio, "timedelta": timedelta, "Popen": Popen, "current_thread": current_thread}
 
 
 class Collector(logging.Handler):
@@ -66,7 +68,7 @@ for line in sys.stdin:
     said.clear()
     stop = Event()
     try:
-        result = eval(line, {**vars(leasewarden), **globals(), "aio": aio, "timedelta": timedelta})
+        result = eval(line, vars(leasewarden) | globals() | imported)
         if asyncio.iscoroutine(result):
             asyncio.run(result)
     except Exception as error:

@@ -107,7 +107,7 @@ def lock(
     The server's request to stop counts only if `is_valid()` has returned false, or the block uses `stopping` at all.
     The lock is not reentrant: a thread that already holds it gets the code "held" at once.
     You can reuse the result, share it between threads, and decorate a plain function with it.
-    If that function returns a future, or a list, tuple or set of them, the call waits for them and raises their errors.
+    If that function returns a future, or a list, tuple, set or dict of them, the call waits and raises their errors.
     """
     options = Options(name, ttl, watchdog=watchdog, wait=wait, shutdown=shutdown, url=url, kind="lock")
     return must_enter(Lock(options, lambda: _lock(options, shutdown)), options, "with")

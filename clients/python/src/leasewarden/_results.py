@@ -6,7 +6,7 @@ import sys
 from collections.abc import Iterator
 from concurrent import futures
 from contextlib import contextmanager
-from threading import Timer
+from threading import Thread, Timer
 from typing import Any
 
 from ._campaign import Campaign
@@ -62,7 +62,7 @@ def _wait(campaign: Campaign, pending: list[Any]) -> None:
 
 
 def _futures_of(campaign: Campaign, result: object, *, reaches_caller: bool) -> list[Any]:
-    """The futures in a result, of threads or of asyncio. Raises if it has work that has not even begun."""
+    """The futures in a result, of threads or of asyncio. Raises if it has work that the lock cannot cover."""
     is_generator = inspect.isgenerator(result) or inspect.isasyncgen(result)
     if is_generator or isinstance(result, map | filter):
         kind = "generator" if is_generator else "lazy iterator"
@@ -71,13 +71,25 @@ def _futures_of(campaign: Campaign, result: object, *, reaches_caller: bool) -> 
         if not reaches_caller or (is_generator and getattr(result, "__name__", "") != "<genexpr>"):
             campaign.refuse(TypeError(text))
         warn_once(text)
+    if isinstance(result, dict):
+        result = [*result, *result.values()]
     parts = list(result) if isinstance(result, list | tuple | set) else [result]
+    if any(map(_still_runs, parts)):
+        problem = "a process or a thread, which would go on without the lock. Wait for it before you return"
+        campaign.refuse(TypeError(_has_returned(campaign, problem)))
     if coroutines := [part for part in parts if inspect.iscoroutine(part)]:
         for coroutine in coroutines:
             coroutine.close()
         campaign.refuse(TypeError(_has_returned(campaign, "a coroutine, which has not run. Await it first")))
     asyncio = sys.modules.get("asyncio")
     return [part for part in parts if isinstance(part, futures.Future) or (asyncio and asyncio.isfuture(part))]
+
+
+def _still_runs(part: object) -> bool:
+    if isinstance(part, Thread):
+        return part.is_alive()
+    subprocess = sys.modules.get("subprocess")
+    return subprocess is not None and isinstance(part, subprocess.Popen) and part.returncode is None
 
 
 def _has_returned(campaign: Campaign, what: str) -> str:

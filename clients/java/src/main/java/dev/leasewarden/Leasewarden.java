@@ -414,8 +414,9 @@ public final class Leasewarden implements AutoCloseable {
      * An exception of {@code work} comes first. The lock is not reentrant: a thread that already holds it gets the code "held" at once.
      * The server's request to stop counts only if the work has got false from {@code isValid}, or has called {@code stopping}.
      *
-     * <p>If the result is a future or a CompletionStage, or a collection or an array of those, the lock is kept until all are done, or it is
-     * lost. Their first exception is thrown, a checked one inside a CompletionException. A Stream with a step such as {@code map} is refused.
+     * <p>If the result is a future or a CompletionStage, or a collection, map or array of those, the lock is kept until all are done, or it is
+     * lost. Their first exception is thrown, a checked one inside a CompletionException. A Stream with a step such as {@code map} is refused,
+     * and so is a process or a thread that still runs.
      *
      * @throws LockException with the code "interrupted" if the lock was lost, or the work was asked to stop or has called
      *     {@link Leadership#fail}. With any other code, the work never began

@@ -4,6 +4,7 @@ import dev.leasewarden.Leasewarden.Leadership;
 import java.time.Duration;
 import java.util.ArrayDeque;
 import java.util.Collection;
+import java.util.Map;
 import java.util.Queue;
 import java.util.Set;
 import java.util.concurrent.CancellationException;
@@ -42,7 +43,11 @@ final class Results {
             // The work may be done, as with `rows.stream()`.
             LeadOptions.warnOnce(text);
         }
-        var futures = futuresOf(result);
+        var items = itemsOf(result);
+        if (Stream.of(items).anyMatch(Results::stillRuns)) {
+            throw new IllegalStateException(lock + " cannot cover the process or thread that its work returns. Wait for it before you return");
+        }
+        var futures = futuresOf(items);
         if (futures.isEmpty()) {
             return;
         }
@@ -60,9 +65,13 @@ final class Results {
         }
     }
 
-    private static Queue<Future<?>> futuresOf(Object result) {
+    private static boolean stillRuns(Object item) {
+        return item instanceof Process process && process.isAlive() || item instanceof Thread thread && thread.isAlive();
+    }
+
+    private static Queue<Future<?>> futuresOf(Object[] items) {
         var futures = new ArrayDeque<Future<?>>();
-        for (var item : itemsOf(result)) {
+        for (var item : items) {
             // Some stages are no futures, and those of `completedStage` throw in `get`.
             if (item instanceof CompletionStage<?> stage) {
                 var copy = new CompletableFuture<Void>();
@@ -83,7 +92,12 @@ final class Results {
 
     private static Object[] itemsOf(Object result) {
         try {
-            return result instanceof Collection<?> all ? all.toArray() : result instanceof Object[] array ? array : new Object[] {result};
+            return switch (result) {
+                case Collection<?> all -> all.toArray();
+                case Map<?, ?> map -> Stream.concat(map.keySet().stream(), map.values().stream()).toArray();
+                case Object[] array -> array;
+                case null, default -> new Object[] {result};
+            };
         } catch (RuntimeException e) {
             // Such a collection is data, such as a lazy one of JPA outside its session. The work has succeeded all the same.
             return new Object[0];
