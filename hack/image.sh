@@ -39,8 +39,11 @@ if [ -e "$(dirname "$program")/THIRD-PARTY-NOTICES.txt" ]; then
 fi
 [ -z "${LEASEWARDEN_IMAGE_FILES:-}" ] || cp -R "$LEASEWARDEN_IMAGE_FILES/." "$folder/root"
 # ldd lists no libraries for a static program, or for one for another processor. It indents each library.
-for library in $(find "$folder/root" -type f \( -perm -u=x -o -name '*.so' \) -exec ldd {} + 2>/dev/null | grep '^\s' | grep -o '/[^ ]*' | sort -u); do
-    install -D -m 0755 "$library" "$folder/root$library"
+libraries=$(find "$folder/root" -type f \( -perm -u=x -o -name '*.so' \) -exec ldd {} + 2>/dev/null | grep '^\s' | grep -o '/[^ ]*' | sort -u) || true
+for library in $libraries; do
+    # The image has no ld.so.cache, so its loader finds only the libraries beside libc.
+    [[ $library = */ld-linux* ]] && place=$library || place=$(dirname "$(grep '/libc\.so' <<<"$libraries")")/${library##*/}
+    install -D -m 0755 "$library" "$folder/root$place"
 done
 (cd "$folder/root" && tar --create --file "$folder/layer" --sort=name --owner=0 --group=0 --numeric-owner \
     --mode=u=rwX,go=rX --mtime=@0 --format=ustar -- *)
