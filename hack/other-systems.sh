@@ -16,8 +16,7 @@ for argument; do
     esac
 done
 SH
-version() { cargo pkgid "$1" | sed 's/.*@//; s/\./_/g'; }
-ring=ring_core_$(version ring)_
+ring=ring_core_$(cargo pkgid ring | sed 's/.*@//; s/\./_/g')_
 
 notices=$(mktemp -d)
 trap 'rm -rf "$notices"' EXIT
