@@ -22,5 +22,5 @@ grep -q "cargo-auditable@$auditable\$" Dockerfile || die "the version of cargo-a
 # Patterns in .dockerignore begin at the root. Patterns for git match in any folder, unless they begin with a slash.
 mapfile -t ignored < <(sed -nE 's,^(!?)/?([^#].*)$,--exclude=\1/\2,p' .dockerignore)
 # Cargo reads each package of the workspace.
-lost=$(git ls-files --cached --ignored "${ignored[@]}" -- Cargo.lock '*Cargo.toml' src '*.rs' hack/{static.sh,notices.py} LICENSE)
+lost=$(git ls-files --cached --ignored "${ignored[@]}" -- .cargo Cargo.lock '*Cargo.toml' src '*.rs' hack/{static.sh,notices.py} LICENSE)
 [ -z "$lost" ] || die "the build needs these files, but .dockerignore has them:"$'\n'"$lost"
