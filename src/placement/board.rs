@@ -138,6 +138,11 @@ impl Board {
             .max_by_key(|note| note.started)
     }
 
+    /// Whether this replica has found all slots in use.
+    pub(super) fn is_full(&self) -> bool {
+        self.full_until.is_some()
+    }
+
     /// Whether others may still see streams or claims of this writer.
     pub(super) fn is_shown(&self) -> bool {
         self.own_slot.is_some()

@@ -82,9 +82,10 @@ impl Exchange {
                 failures += 1;
                 let is_refused = matches!(error, LockError::ActionRequired(_));
                 next_tick = Instant::now() + backoff(TICK, TICK * if is_refused { 60 } else { 4 }, failures);
-                // Only a leader logs a refusal at once. A standby's election probably has the same error, and explains it better.
-                let is_news =
-                    failures >= 3 || (is_refused && !lock(&self.state).full_note().leads.is_empty());
+                // Only a leader logs the store's refusal at once. A standby's election probably has the same error, and explains it better.
+                let is_news = failures >= 3
+                    || board.is_full()
+                    || (is_refused && !lock(&self.state).full_note().leads.is_empty());
                 if is_news && logged.is_due((), WARN_AGAIN) {
                     self.log(error);
                 }
