@@ -83,7 +83,7 @@ impl Board {
     /// Reads the notes if a replica without a slot needs them: to find a slot, or because one of its streams is claimed.
     pub(super) async fn read_if_needed(&mut self, own: &Note, spreads: bool) -> Result<(), LockError> {
         self.full_until.take_if(|until| Instant::now() >= *until);
-        if own.has_streams() && ((spreads && self.full_until.is_none()) || self.may_be_claimed(own).await?) {
+        if own.has_streams() && ((spreads && !self.is_full()) || self.may_be_claimed(own).await?) {
             self.read().await?;
         }
         Ok(())
@@ -153,10 +153,7 @@ impl Board {
         // A backoff applies to the whole host. So a process in backoff publishes its note even without streams, while it waits to restart.
         let is_empty = !note.has_streams() && note.claims.is_empty() && !note.in_backoff;
         let is_fresh = |(last, at): &(Note, Instant)| last == note && at.elapsed() < HEARTBEAT;
-        if (is_empty && !self.is_shown())
-            || self.full_until.is_some()
-            || self.written.as_ref().is_some_and(is_fresh)
-        {
+        if (is_empty && !self.is_shown()) || self.is_full() || self.written.as_ref().is_some_and(is_fresh) {
             return Ok(());
         }
         let is_replica = note.has_streams() || note.in_backoff;
