@@ -16,7 +16,7 @@ logging.basicConfig(level=logging.INFO, format="%(message)s")
 shop = MongoClient[Any](os.environ["MONGODB_URL"]).get_default_database()
 parts = int(os.environ["PARTS"])
 prefix = os.environ.get("STREAM_PREFIX", "orders")
-old_streams = os.environ.get("OLD_STREAMS", "changes").split()
+old_streams = os.environ["OLD_STREAMS"].split()
 
 
 def follow(part: int) -> None:

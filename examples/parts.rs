@@ -18,10 +18,11 @@ use leasewarden::{
 async fn main() -> anyhow::Result<()> {
     tracing_subscriber::fmt().with_ansi(false).init();
     let url = env::var("MONGODB_URL").context("set MONGODB_URL")?;
-    let shop = Client::with_uri_str(&url).await?.database("shop");
+    let client = Client::with_uri_str(&url).await?;
+    let shop = client.default_database().context("the URL names no database")?;
     let parts = env::var("PARTS").context("set PARTS")?.parse()?;
     let prefix = env::var("STREAM_PREFIX").unwrap_or("orders".to_owned());
-    let old_streams = env::var("OLD_STREAMS").unwrap_or("changes".to_owned());
+    let old_streams = env::var("OLD_STREAMS").context("set OLD_STREAMS, which may be empty")?;
     let options = ChangeStreamOptions::builder().full_document(Some(FullDocumentType::UpdateLookup));
     let follower = Follower::collection(&shop.collection::<Document>("orders"))
         .options(options.build())

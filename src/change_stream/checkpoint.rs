@@ -12,6 +12,8 @@ use mongodb::{
 use super::{
     error::{FollowError, WRITE_DEADLINE, within},
     event::Event,
+    follower::Settings,
+    namespace::Namespace,
     position::Position,
     source::Source,
 };
@@ -46,18 +48,23 @@ pub(super) struct Checkpoint {
     /// Matches the document until another follower claims it, or the command line changes it.
     fence: Document,
     pub(super) session: ClientSession,
-    saved: Option<Bson>,
+    /// The follower's source, which is saved with each position.
+    source: Namespace,
+    pub(super) saved: Option<Bson>,
     saved_at: Instant,
     /// All events up to here are handled, but the document does not say so yet.
     unsaved: Option<Position>,
 }
 
 impl Checkpoint {
-    /// Fences off all earlier followers, and returns the document as they have left it.
+    /// Fences off all earlier followers, and returns the document as they have left it. If it was deleted, as by a drop of its database,
+    /// it gets the position `last_saved` again.
     pub(super) async fn claim(
-        database: &Database,
+        settings: &Settings,
         leadership: &Leadership,
+        last_saved: Option<&Bson>,
     ) -> Result<(Self, Document), FollowError> {
+        let (database, source) = (&settings.checkpoints, settings.source.namespace());
         let stream = leadership.stream().as_str();
         let token = leadership.token().ok_or(FollowError::NoToken)?.get();
         let collection = own_collection(database, CHECKPOINTS);
@@ -65,13 +72,14 @@ impl Checkpoint {
         let fence = doc! { "_id": stream, "token": token, "session": session.id() };
 
         let not_newer = doc! { "_id": stream, "token": { "$lte": token } };
+        let restored = last_saved.map_or_default(|saved| doc! { "resumeToken": saved, "source": &source });
         // Setting the time forces a write even if the claim is already ours. A write waits for any commit whose reply was lost.
-        let update = doc! { "$set": &fence, "$currentDate": { "time": true } };
+        let update = doc! { "$set": &fence, "$setOnInsert": &restored, "$currentDate": { "time": true } };
         let stored = loop {
             let claim = collection.find_one_and_update(not_newer.clone(), update.clone());
             let claim = claim.upsert(true).max_time(CLAIM_LIMIT).session(&mut session);
             match within(WRITE_DEADLINE, claim).await {
-                Ok(stored) => break stored.unwrap_or_default(),
+                Ok(stored) => break stored.unwrap_or(restored),
                 Err(FollowError::Mongo(error)) => match code(&error) {
                     Some(DUPLICATE_KEY) => return Err(FollowError::StaleToken),
                     _ if leadership.is_stop_requested() => return Err(error.into()),
@@ -92,6 +100,7 @@ impl Checkpoint {
             collection,
             fence,
             session,
+            source,
             saved: stored.get("resumeToken").cloned(),
             saved_at: Instant::now(),
             unsaved: None,
@@ -111,15 +120,21 @@ impl Checkpoint {
         }
     }
 
-    /// Whether the command line, and not another follower, has caused a [`FollowError::Fenced`].
-    pub(super) async fn was_edited(&self) -> bool {
-        let mut filter = self.fence.clone();
-        filter.insert("session", doc! { "$exists": false });
-        filter.remove("token");
-        matches!(
-            within(WRITE_DEADLINE, self.collection.find_one(filter)).await,
-            Ok(Some(_))
-        )
+    /// Whether the command line or a deletion, and not another follower, has caused a [`FollowError::Fenced`].
+    pub(super) async fn is_unclaimed(&self) -> Result<bool, FollowError> {
+        let claimed = doc! { "_id": self.fence.get("_id"), "session": { "$exists": true } };
+        Ok(within(WRITE_DEADLINE, self.collection.find_one(claimed))
+            .await?
+            .is_none())
+    }
+
+    /// The fields that say where this follower is.
+    pub(super) fn fields(&self, position: &Position) -> Document {
+        doc! { "resumeToken": position.token(), "source": &self.source }
+    }
+
+    pub(super) fn position(&self) -> Option<Position> {
+        Position::new(self.saved.as_ref()?.as_document()?.clone())
     }
 
     pub(super) fn mark_handled(&mut self, position: &Position) {
@@ -132,11 +147,15 @@ impl Checkpoint {
 
     pub(super) async fn save(&mut self) -> Result<(), FollowError> {
         if let Some(position) = self.unsaved.take() {
-            self.update(doc! { "$set": { "resumeToken": position.token() } })
-                .await?;
+            self.update(doc! { "$set": self.fields(&position) }).await?;
             self.note_saved(&position);
         }
         Ok(())
+    }
+
+    pub(super) async fn save_at(&mut self, position: &Position) -> Result<(), FollowError> {
+        self.mark_handled(position);
+        self.save().await
     }
 
     pub(super) async fn save_if_due(&mut self) -> Result<(), FollowError> {
@@ -149,13 +168,7 @@ impl Checkpoint {
     /// At a stop, moves the saved position past the events that the pipeline has filtered out. If the stream is one of several parts, the
     /// others have handled those events, and a stream that continues all parts would repeat them. If this fails, no event is lost.
     pub(super) async fn pass_filtered_events(&mut self, source: &Source) {
-        let saved = self
-            .saved
-            .as_ref()
-            .and_then(Bson::as_document)
-            .cloned()
-            .and_then(Position::new);
-        let Some(saved) = saved.filter(|_| !source.pipeline.is_empty()) else {
+        let Some(saved) = self.position().filter(|_| !source.pipeline.is_empty()) else {
             return;
         };
         let pass = async {
@@ -200,8 +213,7 @@ impl Checkpoint {
         self.save().await?;
         let start = self.session.start_transaction().selection_criteria(PRIMARY);
         within(WRITE_DEADLINE, start.write_concern(WriteConcern::majority())).await?;
-        self.update(doc! { "$set": { "resumeToken": position.token() } })
-            .await
+        self.update(doc! { "$set": self.fields(position) }).await
     }
 
     /// Commits. An inner error means that the transaction had no effect. After an outer error, the result is unknown until the next claim.

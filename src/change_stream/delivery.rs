@@ -10,7 +10,7 @@ use std::{
 };
 
 use futures_util::FutureExt;
-use mongodb::bson::Document;
+use mongodb::bson::{Bson, Document};
 use serde::de::DeserializeOwned;
 use tokio::time::sleep;
 
@@ -33,6 +33,8 @@ use crate::{Leadership, lock::WorkProblem, support::telemetry::CHANGE_STREAM};
 
 /// How often a quiet stream saves its position, so that the position does not fall out of the oplog.
 const IDLE_SAVE_INTERVAL: Duration = Duration::from_secs(10);
+/// The same, while the source does not exist.
+const MISSING_SAVE_INTERVAL: Duration = Duration::from_hours(1);
 /// Larger batches gain little, and a transaction must end within a minute.
 const LARGEST_BATCH: usize = 1000;
 /// This many skips in a row are reported as a problem. A hook that skips every event keeps the stream moving, but no work gets done.
@@ -47,8 +49,11 @@ pub(super) struct Delivery<'a, T, H> {
     failing: Option<(Position, u32)>,
     /// Skipped events since the handler last succeeded.
     skips: u32,
+    /// The position in the checkpoint under the previous claim.
+    last_saved: Option<Bson>,
     streak: Streak,
-    has_logged_source: bool,
+    /// `None` until the server was asked.
+    is_source_missing: Option<bool>,
 }
 
 /// How following ends before a stop is requested.
@@ -77,8 +82,9 @@ impl<'a, T: DeserializeOwned + 'static, H: Handler<T, Error = HandlerError>> Del
             documents: PhantomData,
             failing: None,
             skips: 0,
+            last_saved: None,
             streak: Streak::default(),
-            has_logged_source: false,
+            is_source_missing: None,
         };
         let stream = leadership.stream();
         note_stream(stream);
@@ -108,8 +114,15 @@ impl<'a, T: DeserializeOwned + 'static, H: Handler<T, Error = HandlerError>> Del
     /// Returns true if the checkpoint has changed, so that it must be claimed again.
     async fn claim_and_follow(&mut self) -> Result<bool, FollowError> {
         let (leadership, stream) = (self.leadership, self.leadership.stream());
-        let (mut checkpoint, stored) = Checkpoint::claim(&self.settings.checkpoints, leadership).await?;
-        let error = match self.follow(&mut checkpoint, &stored).await {
+        let (mut checkpoint, stored) =
+            Checkpoint::claim(self.settings, leadership, self.last_saved.as_ref()).await?;
+        // Claim even at a stop, because that restores a deleted checkpoint.
+        if leadership.is_stop_requested() && leadership.is_valid() {
+            return Ok(false);
+        }
+        let result = self.follow(&mut checkpoint, &stored).await;
+        self.last_saved.clone_from(&checkpoint.saved);
+        let error = match result {
             Ok(()) => return Ok(false),
             Err(End::Recorded(error) | End::Error(error @ FollowError::Lost(_))) => return Err(error),
             Err(End::Error(error)) => error,
@@ -141,9 +154,9 @@ impl<'a, T: DeserializeOwned + 'static, H: Handler<T, Error = HandlerError>> Del
                     .await
             }
         };
-        if matches!(saved, Err(FollowError::Fenced)) && checkpoint.was_edited().await {
-            tracing::warn!(target: CHANGE_STREAM, %stream, "the checkpoint of {stream} was changed by hand, so it starts again from there");
-            return Ok(!leadership.is_stop_requested());
+        if matches!(saved, Err(FollowError::Fenced)) && checkpoint.is_unclaimed().await? {
+            tracing::warn!(target: CHANGE_STREAM, %stream, "the checkpoint of {stream} was changed by hand, or deleted and is restored. The stream goes on from it");
+            return Ok(true);
         }
         Err(error)
     }
@@ -151,9 +164,8 @@ impl<'a, T: DeserializeOwned + 'static, H: Handler<T, Error = HandlerError>> Del
     async fn follow(&mut self, checkpoint: &mut Checkpoint, stored: &Document) -> Result<(), End> {
         let (settings, leadership) = (self.settings, self.leadership);
         let deadline = self.streak.deadline();
-        if !self.has_logged_source {
-            log_source(&settings.source, leadership.stream(), deadline).await?;
-            self.has_logged_source = true;
+        if self.is_source_missing.is_none() {
+            self.is_source_missing = Some(log_source(&settings.source, leadership.stream(), deadline).await?);
         }
         let Some(position) = start(settings, leadership, checkpoint, stored, deadline).await? else {
             return Ok(());
@@ -170,10 +182,13 @@ impl<'a, T: DeserializeOwned + 'static, H: Handler<T, Error = HandlerError>> Del
             if events.is_empty() {
                 self.got_on();
                 leadership.set_lag(Duration::ZERO);
-                if checkpoint.since_saved() >= IDLE_SAVE_INTERVAL {
+                if checkpoint.since_saved() >= IDLE_SAVE_INTERVAL && !self.may_be_misspelt(checkpoint).await?
+                {
                     checkpoint.mark_handled(reader.position());
                 }
                 checkpoint.save_if_due().await?;
+            } else {
+                self.is_source_missing = Some(false);
             }
             for batch in events.chunks(size) {
                 self.deliver(batch, checkpoint, &mut reader).await?;
@@ -183,8 +198,19 @@ impl<'a, T: DeserializeOwned + 'static, H: Handler<T, Error = HandlerError>> Del
             return Err(FollowError::from(leadership.lost().await).into());
         }
         checkpoint.save().await?;
-        checkpoint.pass_filtered_events(&settings.source).await;
+        if self.is_source_missing == Some(false) {
+            checkpoint.pass_filtered_events(&settings.source).await;
+        }
         Ok(())
+    }
+
+    /// Whether a quiet stream should keep its position, so that a corrected name still gets the events since then.
+    async fn may_be_misspelt(&mut self, checkpoint: &Checkpoint) -> Result<bool, FollowError> {
+        if self.is_source_missing == Some(true) {
+            self.is_source_missing = Some(self.settings.source.is_missing(self.streak.deadline()).await?);
+        }
+        let is_recent = |saved: Position| age(&saved) < MISSING_SAVE_INTERVAL;
+        Ok(self.is_source_missing == Some(true) && checkpoint.position().is_some_and(is_recent))
     }
 
     /// Passes a batch to the handler. Checks for a stop request before each attempt, because nothing else does between buffered events.
@@ -340,8 +366,7 @@ impl<'a, T: DeserializeOwned + 'static, H: Handler<T, Error = HandlerError>> Del
                 // Count the skip before the save, which may move the checkpoint even if its reply is lost.
                 leadership.add_skips(1);
                 checkpoint.record(error, Some(event), None).await?;
-                checkpoint.mark_handled(&event.position);
-                checkpoint.save().await?;
+                checkpoint.save_at(&event.position).await?;
                 self.skips = self.skips.saturating_add(1);
                 self.got_on();
                 return Ok(Decision::Skip);

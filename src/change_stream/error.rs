@@ -21,9 +21,10 @@ const MESSAGE_MAX: usize = 1000;
 
 const CAPPED_POSITION_LOST: i32 = 136;
 const CHANGE_STREAM_HISTORY_LOST: i32 = 286;
-/// Transient error codes that do not always have a label: the cursor or request was killed, or the server is changing its role.
-const INTERRUPTIONS: [i32; 12] = [
-    43, 50, 91, 175, 189, 237, 10107, 11600, 11601, 11602, 13435, 13436,
+/// Transient error codes that do not always have a label: the cursor or request was killed, the server is changing its role, or
+/// the database is being dropped.
+const INTERRUPTIONS: [i32; 13] = [
+    43, 50, 91, 175, 189, 215, 237, 10107, 11600, 11601, 11602, 13435, 13436,
 ];
 
 /// Any error of your handler.
@@ -51,10 +52,8 @@ pub enum FollowError {
         command = command()
     )]
     StaleToken,
-    /// Another follower has claimed the checkpoint, or it was deleted.
-    #[error(
-        "another follower has claimed the checkpoint, or it was deleted. Run only one follower for each stream"
-    )]
+    /// Another follower has claimed the checkpoint.
+    #[error("another follower has claimed the checkpoint. Run only one follower for each stream")]
     Fenced,
     /// Your handler or its transaction has failed, and the failure hook has decided to stop. The next follower gets the same event. The
     /// log and the checkpoint name it.
@@ -103,10 +102,25 @@ pub enum FollowError {
         command = command()
     )]
     ForeignCheckpoint,
-    /// Some of the streams that this one [continues](super::Follower::continues) have no usable position, so their events could be lost.
+    /// The checkpoint belongs to another collection or database. Moving it would lose the events of that source.
     #[error(
-        "cannot continue these streams: {}. Correct their names, or run their followers until each has a usable position. To begin \
-         without their events instead, run `{command} --from-now`, or with a rebuild hook `{command} --rebuild`",
+        "the checkpoint belongs to {saved}, but this follower follows {followed}. Correct the source, or give this follower a stream of its \
+         own. If you have changed the source on purpose, finish its rollout, and run `{command} --keep-position`, or with a rebuild \
+         hook `{command} --rebuild`",
+        command = command()
+    )]
+    #[non_exhaustive]
+    OtherSource {
+        /// The source in the checkpoint, for people.
+        saved: String,
+        /// The source of this follower, for people.
+        followed: String,
+    },
+    /// Streams that this one [continues](super::Follower::continues) have no usable position, so their events could be lost.
+    #[error(
+        "cannot continue these streams: {}. Correct their names, or run their followers until each has a usable position. In a new \
+         environment, name none. To begin without their events instead, run `{command} --from-now`, or with a rebuild hook \
+         `{command} --rebuild`",
         printable(streams),
         command = command()
     )]
@@ -164,7 +178,9 @@ impl FollowError {
             Self::Unreadable { .. } => "MongoDB cannot send an event",
             Self::Hook(_) => "the failure hook failed",
             Self::Rebuild(_) => "the rebuild failed",
-            Self::ForeignCheckpoint => "the checkpoint was made for another source",
+            Self::ForeignCheckpoint | Self::OtherSource { .. } => {
+                "the checkpoint was made for another source"
+            }
             Self::CannotContinue { .. } => "a continued stream has no usable position",
             Self::Timeout => "MongoDB does not answer",
             Self::HistoryLost(_) => "the checkpoint has left the oplog",

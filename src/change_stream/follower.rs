@@ -20,7 +20,7 @@ use crate::Leadership;
 
 /// Follows the changes of a collection or a database while this process leads. `T` is the type of the documents.
 ///
-/// The checkpoint has the name of the leadership's stream, so give each follower a stream of its own. A new stream begins at the
+/// The checkpoint has the name of the leadership's stream, and refuses a follower of another source. A new stream begins at the
 /// current time, unless it [continues others](Self::continues), or has a [rebuild hook](Self::rebuild) or a starting point in its
 /// [options](Self::options).
 ///
@@ -120,8 +120,8 @@ impl<T: DeserializeOwned + Send + Sync + 'static> Follower<T> {
     /// [changed its parts](https://github.com/leasewarden/leasewarden/blob/main/docs/change-stream-parts.md).
     ///
     /// If this stream has no position yet, it begins at the oldest position of `streams`, and runs no rebuild hook. Their checkpoints must
-    /// be in the same database as its own, and are only read. If none of them has a checkpoint, the follower warns, and begins as it
-    /// would without this setting. Otherwise it [fails](FollowError::CannotContinue) unless each has a usable position.
+    /// be in the same database as its own, and are only read. The follower [fails](FollowError::CannotContinue) unless each has a usable
+    /// position. Only if none of them has a checkpoint does a rebuild hook or a starting point apply instead.
     ///
     /// Stop the followers of `streams` first. Events that only some of them have handled come again, even with transactions.
     pub fn continues(mut self, streams: impl IntoIterator<Item = impl AsRef<str>>) -> Self {

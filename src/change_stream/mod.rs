@@ -13,6 +13,7 @@
 
 mod advice;
 mod checkpoint;
+mod cursor;
 mod dead_letters;
 mod decode;
 mod delivery;
@@ -22,6 +23,7 @@ mod failure;
 mod fault;
 mod follower;
 mod handler;
+mod namespace;
 mod position;
 mod reader;
 mod source;
@@ -32,6 +34,7 @@ mod streak;
 pub(crate) use self::{
     checkpoint::{CHECKPOINTS, abort_transaction, origin},
     dead_letters::{DEAD_LETTERS, letters_after},
+    namespace::Namespace,
     position::Position,
 };
 pub use dead_letters::DeadLetters;

@@ -7,10 +7,11 @@
 use std::time::{Duration, Instant};
 
 use super::{
+    cursor::{Batch, Cursor, event},
     error::FollowError,
     event::{Event, Fragments, Joined},
     position::Position,
-    source::{Batch, Cursor, Source, Span, event},
+    source::{Source, Span},
 };
 use crate::{Leadership, stores::mongodb::error::code};
 
@@ -49,6 +50,8 @@ pub(super) struct Reader<'a> {
     deadline: Duration,
     /// All events up to here have been returned.
     position: Position,
+    /// The position at which the last cursor was opened.
+    opened_at: Position,
     resume: Resume,
     cursor: Option<Cursor>,
     fragments: Fragments,
@@ -69,6 +72,7 @@ impl<'a> Reader<'a> {
             source,
             leadership,
             deadline,
+            opened_at: position.clone(),
             position,
             resume: Resume::ByToken,
             cursor: None,
@@ -149,7 +153,7 @@ impl<'a> Reader<'a> {
     }
 
     async fn open(&mut self) -> Result<Cursor, FollowError> {
-        self.fragments = Fragments::default();
+        (self.fragments, self.opened_at) = (Fragments::default(), self.position.clone());
         let last = self.window.as_ref().map(|window| &window.last.position);
         let span = match self.resume {
             Resume::ByToken => Span::After(&self.position),
@@ -213,13 +217,17 @@ impl<'a> Reader<'a> {
         };
         self.leadership.progress();
         match (code, &self.window) {
+            // The server refuses a token only at the next event that passes the pipeline. A quiet stream has a later position by then.
+            (Some(CHANGE_STREAM_FATAL_ERROR), _) if self.position != self.opened_at => return Ok(None),
             (Some(CHANGE_STREAM_FATAL_ERROR), _)
                 if self.resume == Resume::ByToken && self.position.is_event() =>
             {
                 // Before resuming by time, check that this oplog has an event at that time. Otherwise the position is from another cluster.
-                let time = self.position.time();
-                let first = self.source.stubs(Span::From(time), 1, self.deadline).await?;
-                if first.first().is_none_or(|event| event.position.time() != time) {
+                if !self
+                    .source
+                    .has_event_at(self.position.time(), self.deadline)
+                    .await?
+                {
                     return Err(FollowError::ForeignCheckpoint);
                 }
             }

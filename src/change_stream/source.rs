@@ -5,29 +5,26 @@
 
 use std::time::Duration;
 
-use futures_util::TryStreamExt;
 use mongodb::{
     Collection, Database,
     action::{Action, RunCommand},
-    bson::{Bson, Document, RawBsonRef, RawDocument, Timestamp, doc, serialize_to_document},
-    error::{Error, ErrorKind},
+    bson::{Bson, Document, Timestamp, doc, serialize_to_document},
+    error::Error,
     options::{AggregateOptions, ChangeStreamOptions, ReadConcern},
-    raw_batch_cursor::{RawBatch, RawBatchCursor},
 };
 
 use super::{
     checkpoint::CHECKPOINTS,
+    cursor::{Cursor, event},
     dead_letters::DEAD_LETTERS,
     error::{FollowError, within},
     event::Event,
+    namespace::Namespace,
     position::Position,
 };
-use crate::{
-    stores::mongodb::{
-        error::code,
-        record::{LOCKS, TOKENS},
-    },
-    support::text::printable,
+use crate::stores::mongodb::{
+    error::code,
+    record::{LOCKS, TOKENS},
 };
 
 const OWN_COLLECTIONS: [&str; 4] = [CHECKPOINTS, DEAD_LETTERS, TOKENS, LOCKS];
@@ -107,12 +104,19 @@ fn confine_expressions(filter: &mut Document, bounds: &Document) {
 }
 
 impl Source {
-    /// Such as `shop.orders`, or `the database shop`.
-    pub(super) fn name(&self) -> String {
-        printable(&match &self.collection {
-            Some(collection) => collection.namespace().to_string(),
-            None => format!("the database {}", self.database.name()),
-        })
+    pub(super) fn namespace(&self) -> Namespace {
+        Namespace {
+            database: self.database.name().to_owned(),
+            collection: self
+                .collection
+                .as_ref()
+                .map(|collection| collection.name().to_owned()),
+        }
+    }
+
+    pub(super) fn has_starting_point(&self) -> Result<bool, Error> {
+        let spec = self.spec()?;
+        Ok(STARTING_POINTS.iter().any(|name| spec.contains_key(name)))
     }
 
     /// Whether the server says that the source does not exist. We have to ask, because it opens a stream for any name, even a misspelt one.
@@ -151,10 +155,62 @@ impl Source {
         if !as_configured {
             remove(&mut spec, &STARTING_POINTS);
         }
+        self.position_at(spec, None, deadline).await
+    }
+
+    /// Makes the position of another source fit this one. If that is at an event which this source does not have, the server would refuse
+    /// it, so this returns the position before all events of that time.
+    pub(super) async fn adopt(
+        &self,
+        position: Position,
+        deadline: Duration,
+    ) -> Result<Position, FollowError> {
+        let time = position.time();
+        if !position.is_event() || self.has_event_at(time, deadline).await? {
+            return Ok(position);
+        }
+        self.position_at(self.spec()?, Some(Span::From(time)), deadline)
+            .await
+    }
+
+    /// The position before the first drop or rename of the source since `time`. `None` if there is none, or the oplog cannot tell.
+    pub(super) async fn before_drop(
+        &self,
+        time: Timestamp,
+        deadline: Duration,
+    ) -> Result<Option<Position>, FollowError> {
+        let drops = doc! { "$match": { "operationType": "invalidate" } };
+        let found = match self.search(Span::From(time), drops, 1, deadline).await {
+            Err(FollowError::HistoryLost(_)) => return Ok(None),
+            found => found?,
+        };
+        let Some(time) = found.first().map(|drop| drop.position.time()) else {
+            return Ok(None);
+        };
+        self.position_at(self.spec()?, Some(Span::From(time)), deadline)
+            .await
+            .map(Some)
+    }
+
+    pub(super) async fn has_event_at(
+        &self,
+        time: Timestamp,
+        deadline: Duration,
+    ) -> Result<bool, FollowError> {
+        let first = self.stubs(Span::From(time), 1, deadline).await?;
+        Ok(first.first().is_some_and(|event| event.position.time() == time))
+    }
+
+    async fn position_at(
+        &self,
+        spec: Document,
+        span: Option<Span<'_>>,
+        deadline: Duration,
+    ) -> Result<Position, FollowError> {
         // Only an empty batch tells the position before the first event.
         let options = self.aggregate_options(Some(0), None);
         let mut cursor = self
-            .open(spec, None, self.pipeline.clone(), options, deadline)
+            .open(spec, span, self.pipeline.clone(), options, deadline)
             .await?;
         cursor.next(deadline).await?.end()
     }
@@ -192,11 +248,22 @@ impl Source {
         count: u32,
         deadline: Duration,
     ) -> Result<Vec<Event>, FollowError> {
+        let stub = doc! { "$project": { "operationType": 1, "ns": 1, "documentKey": 1, "clusterTime": 1 } };
+        self.search(span, stub, count, deadline).await
+    }
+
+    /// Reads up to `count` existing events without their images, through one stage of our own.
+    async fn search(
+        &self,
+        span: Span<'_>,
+        stage: Document,
+        count: u32,
+        deadline: Duration,
+    ) -> Result<Vec<Event>, FollowError> {
         let mut spec = self.spec()?;
         remove(&mut spec, &["fullDocument", "fullDocumentBeforeChange"]);
-        let stub = doc! { "$project": { "operationType": 1, "ns": 1, "documentKey": 1, "clusterTime": 1 } };
         let options = self.aggregate_options(Some(count), Some(SHORT_WAIT));
-        let open = |spec| self.open(spec, Some(span), vec![stub.clone()], options.clone(), deadline);
+        let open = |spec| self.open(spec, Some(span), vec![stage.clone()], options.clone(), deadline);
         let mut expanded = spec.clone();
         // Include expanded events, because the position may be that of one, saved before the user changed the options.
         expanded.insert("showExpandedEvents", true);
@@ -206,7 +273,7 @@ impl Source {
         };
         let search = async {
             let mut batch = cursor.next(deadline).await?;
-            let opened = batch.0.as_raw_document().get_timestamp("operationTime").ok();
+            let opened = batch.operation_time();
             let may_have_more = |searched| match opened {
                 // A secondary that lags does not have the start yet.
                 Some(opened) if opened < span.time() => searched <= span.time(),
@@ -298,62 +365,5 @@ impl Source {
 fn remove(spec: &mut Document, fields: &[&str]) {
     for field in fields {
         spec.remove(field);
-    }
-}
-
-pub(super) fn event(raw: mongodb::bson::RawDocumentBuf) -> Result<Event, FollowError> {
-    Ok(Event {
-        position: Position::in_field(&raw, "_id").ok_or_else(missing_position)?,
-        raw,
-        unreadable: None,
-    })
-}
-
-fn missing_position() -> FollowError {
-    FollowError::Mongo(ErrorKind::MissingResumeToken.into())
-}
-
-pub(super) struct Cursor(RawBatchCursor);
-
-impl Cursor {
-    /// The first call returns the reply that opened the cursor. Do not call this after the [last](Batch::is_last) batch.
-    pub(super) async fn next(&mut self, deadline: Duration) -> Result<Batch, FollowError> {
-        let batch = within(deadline, self.0.try_next()).await?;
-        batch.map(Batch).ok_or_else(missing_position)
-    }
-}
-
-/// One reply of the server. It has at most 16 MiB.
-pub(super) struct Batch(RawBatch);
-
-impl Batch {
-    pub(super) fn events(&self) -> Result<Vec<&RawDocument>, Error> {
-        let values = self.0.doc_slices()?.into_iter();
-        Ok(values
-            .filter_map(|value| value.map(RawBsonRef::as_document).transpose())
-            .collect::<Result<_, _>>()?)
-    }
-
-    /// The position up to which the server has searched.
-    pub(super) fn end(&self) -> Result<Position, FollowError> {
-        let end = self
-            .cursor()
-            .and_then(|cursor| Position::in_field(cursor, "postBatchResumeToken"));
-        end.ok_or_else(missing_position)
-    }
-
-    pub(super) fn is_first(&self) -> bool {
-        self.cursor()
-            .is_some_and(|cursor| cursor.get_array("firstBatch").is_ok())
-    }
-
-    /// Whether the source was dropped or renamed. The pipeline may hide the event that says so.
-    pub(super) fn is_last(&self) -> bool {
-        self.cursor()
-            .is_some_and(|cursor| cursor.get_i64("id").is_ok_and(|id| id == 0))
-    }
-
-    fn cursor(&self) -> Option<&RawDocument> {
-        self.0.as_raw_document().get_document("cursor").ok()
     }
 }

@@ -2,6 +2,8 @@
 
 use std::{sync::Arc, time::Duration};
 
+use tokio::time::Instant;
+
 use crate::lock::LastError;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -21,6 +23,7 @@ pub(crate) enum Kind {
 #[derive(Debug, Clone)]
 pub(crate) struct Call {
     pub(crate) kind: Kind,
+    pub(crate) began: Instant,
     /// How long to wait while another instance holds the lock. Then the call fails with `LockError::Held`.
     pub(super) wait: Duration,
     /// How long an acquisition is retried while the store gives no definite answer, even if `wait` is over. A minimum hold can extend this.
@@ -35,6 +38,7 @@ impl Default for Call {
     fn default() -> Self {
         Self {
             kind: Kind::Lead,
+            began: Instant::now(),
             wait: Duration::MAX,
             store_timeout: Duration::MAX,
             reports: true,

@@ -258,13 +258,15 @@ impl Instance {
             tracing::info!(target: ELECTION, %stream, %instance, token, "this process leads {stream}");
         });
         let locks = Arc::clone(&self.settings.locks);
-        Leadership::new(
+        let (leadership, state) = Leadership::new(
             self.stream.clone(),
             self.id.to_string(),
             grant,
             locks,
             self.released.clone(),
-        )
+        );
+        leadership.set_competing_since(self.call.began);
+        (leadership, state)
     }
 
     fn request(&self, operation: Operation, mut report: WorkReport) -> LockRequest<'_> {

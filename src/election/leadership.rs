@@ -10,7 +10,10 @@ use std::{
     time::Duration,
 };
 
-use tokio::{sync::watch, time::sleep};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep},
+};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use super::{
@@ -92,6 +95,8 @@ struct Shared {
     work: Arc<Work>,
     /// Cancelled when the lock was released.
     released: CancellationToken,
+    /// When the call that has led began, or the coordinator's loop of such calls.
+    competing_since: Mutex<Instant>,
 }
 
 impl Leadership {
@@ -112,8 +117,19 @@ impl Leadership {
             stop: Arc::default(),
             work,
             released,
+            competing_since: Mutex::new(Instant::now()),
         };
         (Self(Arc::new(shared)), sender)
+    }
+
+    pub(super) fn set_competing_since(&self, since: Instant) {
+        *lock(&self.0.competing_since) = since;
+    }
+
+    /// For how long this replica has been a standby or a leader of the stream.
+    #[cfg(feature = "mongodb")]
+    pub(crate) fn competing_for(&self) -> Duration {
+        lock(&self.0.competing_since).elapsed()
     }
 
     /// For a stream that runs on all instances. It is always valid, and has no lock.

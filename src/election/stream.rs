@@ -117,7 +117,7 @@ impl RegisteredStream {
     /// Runs until `stop` is cancelled and the lock is released.
     pub(super) async fn run(self: &Arc<Self>, stop: &CancellationToken) {
         let ttl = || self.elector.settings.ttl.as_duration();
-        let mut failures = 0_u32;
+        let (mut failures, competing_since) = (0_u32, Instant::now());
         loop {
             // The waits in this loop are boxed, so that they take no memory while the stream leads.
             let Some(leadership) = Box::pin(self.wait_to_lead(stop)).await else {
@@ -128,6 +128,7 @@ impl RegisteredStream {
                 DeploymentMode::AllInstances => Role::AllInstances,
             };
             self.set_role(role, leadership.token());
+            leadership.set_competing_since(competing_since);
             leadership.work().set_drain_timeout(self.drain_timeout());
             let began = Instant::now();
             let end = self.work(&leadership, stop).await;

@@ -111,7 +111,15 @@ async fn the_checkpoint_moves_after_events_and_while_idle(shop: Shop) {
     fields.sort();
     assert_eq!(
         fields,
-        ["_id", "origin", "resumeToken", "session", "time", "token"]
+        [
+            "_id",
+            "origin",
+            "resumeToken",
+            "session",
+            "source",
+            "time",
+            "token"
+        ]
     );
 }
 

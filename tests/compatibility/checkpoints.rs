@@ -49,16 +49,17 @@ async fn each_version_continues_at_the_checkpoint_in_mongodb() {
     orders.insert_one(doc! { "_id": 0 }).await.unwrap();
     has_handled(0).await;
     let new_fields = async || {
-        let fields = doc! { "origin": 1, "rebuild": 1, "lastError": 1 };
+        let fields = doc! { "origin": 1, "source": 1, "rebuild": 1, "lastError": 1 };
         let checkpoint = checkpoints.find_one(doc! {}).projection(fields).await;
         checkpoint.unwrap().unwrap()
     };
     let mut before = Document::new();
-    for turn in 1..=2 {
+    for turn in 1..=3 {
         assert!(follower.ends_after(Signal::TERM).await.success());
         if turn == 2 {
             before = new_fields().await;
             assert!(before.contains_key("origin"), "{before}");
+            assert_eq!(before.get_document("source").unwrap(), &doc! { "db": "shop" });
         }
         // Only the checkpoint can lead the next follower to this order.
         orders.insert_one(doc! { "_id": turn }).await.unwrap();

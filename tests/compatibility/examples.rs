@@ -113,6 +113,7 @@ async fn each_follower_handles_an_order_in_mongodb() {
     let checkpoints = mongo.collection("_leasewarden_checkpoints").await;
     for (count, (name, target)) in (1..).zip(FOLLOWERS) {
         let mut follower = example(name, &namespace);
+        // `parts` continues the stream of `changes`.
         let follower = Process::start(follower.env("MONGODB_URL", &mongo.url).env("PARTS", "1"));
         eventually((name, "has a position"), async || {
             let has_position = doc! { "resumeToken": { "$exists": true } };

@@ -80,7 +80,7 @@ impl Change {
             question: "Go on without these events?",
             result: "goes on from now",
             set: doc! { "resumeToken": now },
-            unset: &["rebuild", "origin"],
+            unset: &["rebuild", "origin", "source"],
             if_moved: if checkpoint.last_error().is_some_and(|error| error.blocks) {
                 IfMoved::Refuse
             } else {
@@ -113,7 +113,7 @@ impl Change {
         }
     }
 
-    /// Lets any leader have the position, whatever its fencing token is and wherever the checkpoint came from.
+    /// Lets any leader have the position, whatever its fencing token and its source are, and wherever the checkpoint came from.
     pub(crate) fn keep_position(checkpoint: &Checkpoint) -> Self {
         let mut warnings = vec![
             "the position stays, but a former leader that still runs can claim the checkpoint again. If the locks have moved, stop all \
@@ -127,11 +127,18 @@ impl Change {
                     .to_owned(),
             );
         }
+        if let Some(source) = checkpoint.source() {
+            warnings.push(format!(
+                "the next leader may follow another source than {source}. If it does, it handles neither the later events of {source}, \
+                 nor the earlier ones of its own source"
+            ));
+        }
         Self {
             warnings,
             question: "Keep the position?",
             result: "keeps its position, and accepts the next leader",
-            set: doc! { "token": 0_i64 },
+            // A null `source` tells the follower that the position may be at an event of another source.
+            set: doc! { "token": 0_i64, "source": Bson::Null },
             unset: &["origin"],
             if_moved: IfMoved::Write,
         }

@@ -3,7 +3,7 @@
 use jiff::Timestamp;
 use mongodb::bson::{Bson, Document, doc};
 
-use crate::change_stream::Position;
+use crate::change_stream::{Namespace, Position};
 
 /// A checkpoint as it was read. The default has no fields.
 #[derive(Default)]
@@ -28,6 +28,11 @@ pub(crate) struct LastError<'a> {
 impl Checkpoint {
     pub(crate) fn position(&self) -> Option<&Document> {
         self.document.get_document("resumeToken").ok()
+    }
+
+    /// The followed collection or database, for people.
+    pub(crate) fn source(&self) -> Option<String> {
+        Namespace::of(&self.document).map(|source| source.to_string())
     }
 
     pub(crate) fn saved_at(&self) -> Option<Timestamp> {

@@ -58,8 +58,8 @@ pub(crate) struct Args {
     #[arg(long, group = "change")]
     rebuild: bool,
 
-    /// Keep the position, but forget the fencing token and where the checkpoint was created. Use this after you have moved the locks to
-    /// another store, or the checkpoint to another database.
+    /// Keep the position, but forget the fencing token, the followed source, and where the checkpoint was created. Use this after you have
+    /// changed the source, moved the locks to another store, or moved the checkpoint to another database.
     #[arg(long, group = "change")]
     keep_position: bool,
 
@@ -212,6 +212,7 @@ fn fields(checkpoint: &Checkpoint, now: Timestamp) -> Fields {
         None => "<unknown>",
     };
     let mut fields = vec![
+        ("Follows:", checkpoint.source()),
         ("Position:", position.map(ToString::to_string)),
         ("  Time:", position.and_then(time_of).map(ago)),
         ("Saved:", checkpoint.saved_at().map(ago)),
@@ -281,6 +282,7 @@ fn document(
     json!({
         "stream": stream.as_str(),
         "database": place,
+        "follows": checkpoint.source(),
         "position": checkpoint.position().map(position),
         "savedAt": checkpoint.saved_at(),
         "token": checkpoint.token(),

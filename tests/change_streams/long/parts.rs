@@ -46,6 +46,7 @@ impl Scene {
             command(built("examples/parts"))
                 .env("MONGODB_URL", &self.shop.url)
                 .env("POD_NAME", name)
+                .env("OLD_STREAMS", "")
                 .env("PARTS", parts.to_string())
                 .stdout(self.log.as_file().try_clone().unwrap()),
         );

@@ -8,6 +8,7 @@ import signal
 import sys
 import time
 from collections.abc import Mapping
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from threading import Event
 from typing import Any
@@ -39,9 +40,10 @@ shop = connect(settings["url"])
 home = connect(settings["checkpoint_url"]) if "checkpoint_url" in settings else shop
 records = home.client[f"{home.name}-records"]
 calls = itertools.count(1)
+pool = ThreadPoolExecutor()
 
 
-def handle(event: Mapping[str, Any], session: ClientSession | None = None) -> None:
+def accept(event: Mapping[str, Any], session: ClientSession | None = None) -> None:
     order = event["documentKey"]["_id"] if "documentKey" in event else 0
     if order == settings.get("refuse") or ("fail_every" in settings and next(calls) % settings["fail_every"] == 0):
         time.sleep(settings.get("slow", 0))
@@ -56,6 +58,16 @@ def handle(event: Mapping[str, Any], session: ClientSession | None = None) -> No
             records.handler.insert_one({"_id": inserted.inserted_id}, session=session)
         if settings.get("writes_again"):
             records.handler.insert_one({}, session=session)
+
+
+def handle(event: Mapping[str, Any], session: ClientSession | None = None) -> object:
+    match settings.get("returns"):
+        case "future":
+            return pool.submit(accept, event, session)
+        case "futures":
+            return [pool.submit(int), pool.submit(accept, event, session)]
+    accept(event, session)
+    return None
 
 
 def decide(failure: Failure) -> Retry | Skip | Stop:
@@ -85,7 +97,7 @@ def main() -> str:
     if settings.get("replay"):
         return f"{DeadLetters(home).replay(STREAM, handle)} left"
     follower = Follower(
-        shop if settings.get("database") else shop.orders,
+        shop if settings.get("database") else shop[settings.get("collection", "orders")],
         settings.get("pipeline", ()),
         checkpoint_in=home if "checkpoint_url" in settings else None,
         continues=settings.get("continues", ()),
@@ -98,11 +110,20 @@ def main() -> str:
     )
     shutdown = Event()
     signal.signal(signal.SIGTERM, lambda *_: shutdown.set())
-    with lead(STREAM, ttl=settings.get("ttl", 600), watchdog=settings.get("watchdog"), shutdown=shutdown) as leadership:
+    stream = settings.get("stream", STREAM)
+
+    def handle_until_stop(event: Mapping[str, Any]) -> object:
+        result = handle(event)
+        if "until_stop" in settings and event["documentKey"]["_id"] == settings["until_stop"]:
+            leadership.stopping.wait()
+        return result
+
+    print("competing", file=sys.stderr, flush=True)
+    with lead(stream, ttl=settings.get("ttl", 600), watchdog=settings.get("watchdog"), shutdown=shutdown) as leadership:
         if settings["transactions"]:
             follower.run_in_transactions(leadership, handle)
         else:
-            follower.run(leadership, handle)
+            follower.run(leadership, handle_until_stop)
     return "stopped"
 
 

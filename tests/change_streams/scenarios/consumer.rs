@@ -47,7 +47,11 @@ pub(super) struct Settings {
     ttl: Option<u64>,
     /// In seconds.
     watchdog: Option<u64>,
-    /// Follow the database instead of its collection `orders`.
+    /// By default, [`STREAM`].
+    stream: Option<String>,
+    /// By default, `orders`.
+    collection: Option<String>,
+    /// Follow the database instead of that collection.
     database: bool,
     pipeline: Vec<Document>,
     continues: Vec<String>,
@@ -66,12 +70,16 @@ pub(super) struct Settings {
     panics: bool,
     /// It never returns from this order.
     hang: Option<i32>,
+    /// It records this order, and returns only when a stop is requested.
+    until_stop: Option<i32>,
     /// It fails once in this many calls.
     fail_every: Option<u32>,
     /// For this order, it causes a duplicate key, and ignores the error.
     duplicate: Option<i32>,
     /// It then writes again, so the handler fails instead of the commit.
     writes_again: bool,
+    /// The Python handler leaves its work to a thread, and returns a `future` or a list of `futures`. Rust ignores this.
+    returns: Option<String>,
     /// The Rust handler returns only the text of the driver's errors. `anyhow` leaves no more of them.
     as_text: bool,
 
@@ -151,7 +159,8 @@ pub(super) async fn main() {
         home,
         calls: AtomicU32::new(0),
     }));
-    let orders = consumer.shop.collection::<Document>("orders");
+    let name = consumer.settings.collection.as_deref().unwrap_or("orders");
+    let orders = consumer.shop.collection::<Document>(name);
     let outcome = match consumer.settings {
         Settings { replay: true, .. } => consumer.replay().await,
         Settings { database: true, .. } => consumer.lead(Follower::database(&consumer.shop)).await,
@@ -183,7 +192,10 @@ impl Consumer {
         if let Some(seconds) = self.settings.watchdog {
             elector = elector.watchdog(Duration::from_secs(seconds))?;
         }
-        let leadership = elector.lead(STREAM).await?;
+        eprintln!("competing");
+        let leadership = elector
+            .lead(self.settings.stream.as_deref().unwrap_or(STREAM))
+            .await?;
         let clone = leadership.clone();
         let stopper = tokio::spawn(async move {
             tokio::select! {
@@ -198,9 +210,18 @@ impl Consumer {
             let handler = async |event, session: &mut _| self.handle(event, Some(session)).await;
             follower.run_in_transactions(&leadership, handler).await
         } else {
-            follower
-                .run_each(&leadership, |event| self.handle(event, None))
-                .await
+            let handler = async |event: ChangeStreamEvent<T>| {
+                let order = event
+                    .document_key
+                    .as_ref()
+                    .and_then(|key| key.get_i32("_id").ok());
+                self.handle(event, None).await?;
+                if order.is_some() && order == self.settings.until_stop {
+                    leadership.stop_requested().await;
+                }
+                Ok(())
+            };
+            follower.run_each(&leadership, handler).await
         };
         leadership.release().await;
         stopper.await?;

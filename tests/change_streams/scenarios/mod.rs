@@ -6,12 +6,14 @@
 mod consumer;
 mod continuing;
 mod failures;
+mod mistakes;
 mod names;
 mod overload;
 mod positions;
 mod proxy;
 mod reading;
 mod scene;
+mod sources;
 mod watchdog;
 
 use std::{env, panic::AssertUnwindSafe, time::Instant};
@@ -20,14 +22,16 @@ use futures_util::{FutureExt, StreamExt, future::LocalBoxFuture, stream};
 
 pub(crate) use self::scene::Language;
 use self::{
-    Variant::{Plain, Swapped, Transactions},
+    Variant::{Plain, Quiet, Swapped, Transactions},
     continuing::*,
     failures::*,
+    mistakes::*,
     names::*,
     overload::*,
     positions::*,
     reading::*,
     scene::{Scene, Servers},
+    sources::*,
     watchdog::*,
 };
 use super::{replicas, shop};
@@ -39,6 +43,8 @@ const ROWS_AT_ONCE: usize = 6;
 enum Variant {
     /// Consumers use `run`.
     Plain,
+    /// Like `Plain`, but they [resume](Scene::resume) without a backlog.
+    Quiet,
     /// They use `run_in_transactions`.
     Transactions,
     /// Like `Transactions`, but Rust begins, and the language of the run is the other one.
@@ -55,6 +61,7 @@ macro_rules! table {
 
 /// The slowest rows come first.
 const TABLE: &[Row] = table! {
+    no_event_is_lost_if_a_mistake_is_rolled_back: Plain, Transactions;
     a_member_that_stops_replicating_is_left: Plain;
     an_overload_that_hides_the_server_is_retried: Plain;
     a_frozen_connection_is_given_up: Plain;
@@ -77,13 +84,13 @@ const TABLE: &[Row] = table! {
     without_the_stage_the_error_names_it: Plain;
     a_split_event_arrives_whole: Plain, Transactions;
     a_checkpoint_inside_a_split_event_repeats_it_whole: Plain;
-    it_goes_on_if_the_last_event_no_longer_passes: Plain;
-    it_goes_on_inside_the_events_of_a_transaction: Plain, Transactions;
+    it_goes_on_if_the_last_event_no_longer_passes: Plain, Quiet;
+    it_goes_on_inside_the_events_of_a_transaction: Plain, Transactions, Quiet;
     documents_arrive_as_they_are_stored: Plain;
     what_cannot_be_decoded_reaches_the_hook: Plain;
     required_images_work_on_a_database: Transactions;
     a_projection_and_a_local_read_concern_work: Plain, Transactions;
-    it_goes_on_after_skip_and_from_now: Plain;
+    it_goes_on_after_skip_and_from_now: Plain, Quiet;
     the_command_line_works_beside_a_busy_follower: Plain, Transactions;
     a_missing_image_reaches_the_hook: Plain;
     an_expression_that_throws_reaches_the_hook: Transactions;
@@ -94,12 +101,28 @@ const TABLE: &[Row] = table! {
     a_panic_is_a_failure_like_any_other: Transactions;
     a_dead_letter_holds_more_than_16_mb: Plain, Swapped;
     a_dead_letter_holds_invalid_text: Plain;
-    a_starting_point_applies_only_without_a_position: Plain;
-    a_new_leader_logs_where_it_resumes: Plain;
-    a_new_stream_continues_at_the_oldest_position: Plain, Transactions;
+    a_starting_point_applies_only_without_a_position: Plain, Quiet;
+    a_new_leader_logs_where_it_resumes: Plain, Quiet;
+    a_new_stream_continues_at_the_oldest_position: Plain, Transactions, Quiet;
     streams_that_cannot_be_continued_are_named: Plain;
+    a_typo_in_the_only_continued_stream_saves_no_position: Plain;
     without_any_checkpoint_to_continue_it_warns_and_rebuilds: Plain;
-    a_stop_passes_only_the_events_that_the_pipeline_leaves_out: Plain, Transactions;
+    without_any_checkpoint_to_continue_a_starting_point_applies: Plain;
+    a_part_goes_on_after_an_event_of_another_part: Plain, Quiet;
+    a_part_continues_a_stream_of_the_whole_database: Plain, Quiet;
+    a_part_continues_inside_a_transaction_of_two_collections: Plain;
+    another_source_is_refused: Plain, Swapped;
+    a_typo_in_the_first_start_keeps_its_position: Plain;
+    another_source_does_not_finish_a_rebuild: Plain;
+    the_command_line_accepts_another_source: Plain, Quiet;
+    a_dropped_database_waits_for_a_person: Plain, Transactions;
+    a_dropped_database_waits_for_a_person_if_all_of_it_is_followed: Plain;
+    a_standby_notices_that_the_database_was_dropped: Plain;
+    a_stop_restores_the_checkpoint_of_a_dropped_database: Plain;
+    a_drop_before_the_start_does_not_count: Plain;
+    a_deleted_checkpoint_is_restored: Plain, Transactions;
+    work_in_the_background_is_waited_for: Plain, Transactions;
+    a_stop_passes_only_the_events_that_the_pipeline_leaves_out: Plain, Transactions, Quiet;
     a_missing_source_is_a_warning: Plain;
     a_replay_for_an_unknown_stream_is_a_warning: Plain;
     a_view_is_an_error: Plain;
@@ -107,7 +130,7 @@ const TABLE: &[Row] = table! {
     a_killed_rebuild_is_repeated_at_the_same_position: Plain, Swapped;
     a_rebuild_that_returns_at_a_stop_is_repeated: Plain;
     a_pipeline_without_the_position_is_no_reason_to_rebuild: Plain;
-    the_checkpoint_can_be_on_another_client: Plain, Transactions;
+    the_checkpoint_can_be_on_another_client: Plain, Transactions, Quiet;
     the_languages_hand_over_to_each_other: Plain, Swapped;
 };
 
@@ -127,7 +150,7 @@ pub(crate) async fn run(language: Language, test: &'static str) {
             _ => [language, Language::Rust],
         };
         let begun = Instant::now();
-        let scene = Scene::new(&servers, number, languages, variant != Plain).await;
+        let scene = Scene::new(&servers, number, languages, variant).await;
         let has_failed = AssertUnwindSafe(row(scene)).catch_unwind().await.is_err();
         let outcome = if has_failed { "FAILED" } else { "ok" };
         eprintln!("{outcome}: {name} ({variant:?}, {:.1?})", begun.elapsed());

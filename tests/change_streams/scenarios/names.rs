@@ -1,5 +1,6 @@
 //! Rows for misspelt names, which MongoDB accepts.
 
+use mongodb::bson::doc;
 use serde_json::json;
 
 use super::scene::Scene;
@@ -15,6 +16,7 @@ pub(super) async fn a_missing_source_is_a_warning(scene: Scene<'_>) {
             consumer.0.logs(&format!("audit follows {source}")).await;
             let log = consumer.stop().await;
             assert_eq!(log.contains("which does not exist"), !exists, "{log}");
+            scene.checkpoints().delete_many(doc! {}).await.unwrap();
         }
         scene.shop.insert([i32::from(exists)]).await;
     }

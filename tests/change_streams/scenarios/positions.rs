@@ -27,8 +27,7 @@ pub(super) async fn a_new_leader_logs_where_it_resumes(scene: Scene<'_>) {
     let shown: Value = serde_json::from_str(&scene.checkpoint(&["--output=json"]).await).unwrap();
     let time = shown["position"]["time"].as_str().unwrap();
 
-    scene.shop.insert([1]).await;
-    let next = scene.start(&json!({})).await;
+    let next = scene.resume(&json!({}), scene.shop.insert([1])).await;
     scene.handled([1]).await;
     let log = next.stop().await;
     assert!(
@@ -102,8 +101,7 @@ pub(super) async fn it_goes_on_after_skip_and_from_now(scene: Scene<'_>) {
     lost.start(&json!({})).await.fails("--from-now").await;
     lost.shop.insert([4]).await;
     lost.checkpoint(&["--from-now", "--yes"]).await;
-    lost.shop.insert([5]).await;
-    let _next = lost.start(&json!({})).await;
+    let _next = lost.resume(&json!({}), lost.shop.insert([5])).await;
     lost.handled([5]).await;
 }
 
@@ -145,8 +143,7 @@ pub(super) async fn the_command_line_works_beside_a_busy_follower(scene: Scene<'
 pub(super) async fn a_starting_point_applies_only_without_a_position(scene: Scene<'_>) {
     let settings = json!({"since": jiff::Timestamp::now().as_second()});
     for last in 1..=2 {
-        scene.shop.insert([last]).await;
-        let consumer = scene.start(&settings).await;
+        let consumer = scene.resume(&settings, scene.shop.insert([last])).await;
         scene.handled(1..=last).await;
         consumer.stop().await;
     }
@@ -216,8 +213,7 @@ pub(super) async fn the_checkpoint_can_be_on_another_client(source: Scene<'_>) {
     source.shop.insert([1]).await;
     home.handled([1]).await;
     consumer.stop().await;
-    source.shop.insert([2]).await;
-    let _next = home.start(&settings).await;
+    let _next = home.resume(&settings, source.shop.insert([2])).await;
     home.handled([1, 2]).await;
     let collections = source.shop.database.list_collection_names().await;
     assert_eq!(collections.unwrap(), ["orders"]);

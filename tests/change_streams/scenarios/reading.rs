@@ -20,15 +20,19 @@ pub(super) async fn it_goes_on_if_the_last_event_no_longer_passes(scene: Scene<'
     scene.shop.insert([1]).await;
     scene.save_now().await;
     scene.set(1, doc! { "status": "paid" }).await;
-    scene.insert([doc! { "_id": 2, "status": "paid" }]).await;
+    scene.shop.insert([2]).await;
+    scene.set(2, doc! { "status": "paid" }).await;
     // After a clean stop, the position would be past the event.
     let until_2 = with(&only_paid(), json!({"refuse": 2, "hook": ["stop"]}));
     scene.start(&until_2).await.fails("refused").await;
     scene.handled([1]).await;
 
-    scene.set(1, doc! { "status": "shipped" }).await;
-    let _next = scene.start(&only_paid()).await;
-    scene.handled([1, 2]).await;
+    for order in 1..=2 {
+        scene.set(order, doc! { "status": "shipped" }).await;
+    }
+    let pay = scene.insert([doc! { "_id": 3, "status": "paid" }]);
+    let _next = scene.resume(&only_paid(), pay).await;
+    scene.handled([1, 3]).await;
 }
 
 /// These events share a cluster time. Order 1 still passes the pipeline, so it would come again.
@@ -47,8 +51,9 @@ pub(super) async fn it_goes_on_inside_the_events_of_a_transaction(scene: Scene<'
     scene.handled([1, 2]).await;
 
     scene.set(2, doc! { "status": "shipped" }).await;
-    let _next = scene.start(&only_paid()).await;
-    scene.handled(1..=4).await;
+    let pay = scene.insert([doc! { "_id": 5, "status": "paid" }]);
+    let _next = scene.resume(&only_paid(), pay).await;
+    scene.handled(1..=5).await;
 }
 
 pub(super) async fn a_frozen_connection_is_given_up(scene: Scene<'_>) {

@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use tokio::{sync::OnceCell, time::sleep};
 
 use super::{
+    Variant,
     replicas::{python, test_as_replica},
     shop::{SMALL_OPLOG, STREAM, Shop, replica_set},
 };
@@ -61,6 +62,7 @@ pub(super) struct Scene<'a> {
     pub(super) shop: Shop,
     pub(super) orders: Collection<Document>,
     pub(super) in_transactions: bool,
+    is_quiet: bool,
     /// The language of the consumers, and the other one.
     languages: [Language; 2],
     store: Rc<Store>,
@@ -72,14 +74,15 @@ impl<'a> Scene<'a> {
         servers: &'a Servers,
         number: usize,
         languages: [Language; 2],
-        in_transactions: bool,
+        variant: Variant,
     ) -> Self {
         let shop = Shop::new(&servers.first, &format!("shop{number}")).await;
         Self {
             servers,
             orders: shop.collection("orders"),
             shop,
-            in_transactions,
+            in_transactions: matches!(variant, Variant::Transactions | Variant::Swapped),
+            is_quiet: variant == Variant::Quiet,
             languages,
             store: Rc::new(Store::file()),
             serve: OnceCell::new(),
@@ -149,10 +152,32 @@ impl<'a> Scene<'a> {
         consumer
     }
 
+    /// Starts a consumer with `writes` as its backlog. In a quiet scene, they come only after it has passed the present without them.
+    pub(super) async fn resume(&self, settings: &Value, writes: impl Future<Output = ()>) -> Consumer {
+        if !self.is_quiet {
+            writes.await;
+            return self.spawn(settings).await;
+        }
+        // Without its source, a quiet stream keeps its position.
+        self.shop.database.create_collection("orders").await.unwrap();
+        let is_later = doc! { "resumeToken._data": { "$gt": self.now().await.get("_data") } };
+        let consumer = self.spawn(settings).await;
+        self.shop.checkpoint(is_later).await;
+        writes.await;
+        consumer
+    }
+
     /// Kills a consumer, and releases its lock, so that no row waits for a TTL.
     pub(super) async fn kill(&self, mut consumer: Consumer) {
         consumer.0.kill();
         self.leasewarden(&["release", STREAM, "--force", "--yes"]).await;
+    }
+
+    /// Like [`kill`](Self::kill), but never releases the lock of a standby. `serve` releases that of a killed client by itself.
+    pub(super) async fn kill_for_a_standby(&self, consumer: Consumer) {
+        if self.languages[0] == Language::Rust {
+            self.kill(consumer).await;
+        }
     }
 
     pub(super) async fn leasewarden(&self, arguments: &[&str]) -> String {
@@ -184,6 +209,21 @@ impl<'a> Scene<'a> {
     pub(super) async fn now(&self) -> Document {
         let events = self.orders.watch().batch_size(0).await.unwrap();
         serialize_to_document(&events.resume_token()).unwrap()
+    }
+
+    /// The position of the first event that `write` causes in the database.
+    pub(super) async fn position_of(&self, write: impl Future<Output = ()>) -> Document {
+        let mut events = self.shop.database.watch().await.unwrap();
+        write.await;
+        serialize_to_document(&events.try_next().await.unwrap().unwrap().id).unwrap()
+    }
+
+    /// The stream's position and source, which a refused follower must leave as they are.
+    pub(super) async fn place(&self) -> Document {
+        let checkpoints = self.checkpoints();
+        let fields = doc! { "_id": 0, "resumeToken": 1, "source": 1, "rebuild": 1 };
+        let stored = checkpoints.find_one(doc! { "_id": STREAM }).projection(fields);
+        stored.await.unwrap().unwrap()
     }
 
     pub(super) async fn insert(&self, orders: impl IntoIterator<Item = Document>) {
@@ -226,6 +266,17 @@ impl<'a> Scene<'a> {
         let found = records.iter().map(|record| record.get_i32("order").unwrap());
         assert_eq!(Vec::from_iter(found), orders, "in {}", self.shop.database.name());
         records
+    }
+
+    /// Waits until the handlers have accepted each of these orders, at least once.
+    pub(super) async fn handled_at_least(&self, orders: impl IntoIterator<Item = i32>) {
+        let records = self.records("handler");
+        for order in orders {
+            eventually_within(LIMIT, (records.namespace(), "has", order), async || {
+                records.find_one(doc! { "order": order }).await.unwrap()
+            })
+            .await;
+        }
     }
 }
 

@@ -123,6 +123,7 @@ async fn load(case: &Case, shop: &Database) {
 
     let text = case.checkpoint.to_string();
     let text = text.replace(&case.orders_uuid, &orders_uuid);
+    let text = text.replace(r#""db":"shop""#, &format!(r#""db":"{}""#, shop.name()));
     let text = move_tokens(&text.replace(&case.checkpoints_uuid, &checkpoints_uuid), &times);
     let checkpoint: Document = serde_json::from_str(&text).unwrap();
     let [checkpoints, letters] = [CHECKPOINTS, DEAD_LETTERS].map(|name| shop.collection::<Document>(name));

@@ -44,10 +44,14 @@ async fn python_never_skips_events_of_mongodb_in_silence() {
 }
 
 #[tokio::test]
-async fn the_python_follower_refuses_wrong_arguments() {
+async fn the_python_follower_refuses_wrong_arguments_and_results() {
     let code = r#"
+import asyncio
+from concurrent.futures import Future, ThreadPoolExecutor
+from multiprocessing.pool import ThreadPool
 from unittest import TestCase
 from leasewarden.change_stream import DeadLetters, Follower
+from leasewarden.change_stream._callbacks import wait_for_callback
 from pymongo import MongoClient
 
 def lazy(argument):
@@ -59,6 +63,14 @@ for names in "orders", [1]:
 refuses(TypeError, "no yield", Follower, shop, rebuild=lazy)
 refuses(TypeError, "no yield", Follower(shop).run, None, lazy)
 refuses(TypeError, "must be a string", DeadLetters(shop).replay, None, print)
+
+cancelled = Future()
+cancelled.cancel()
+refuses(RuntimeError, "was cancelled", wait_for_callback, [cancelled])
+submitted = ThreadPoolExecutor().submit(asyncio.sleep, 0)
+failing = ThreadPool().apply_async(int, ["x"])
+for result in submitted, failing, lazy(1), map(print, [1]), asyncio.sleep(0), {"task": asyncio.new_event_loop().create_future()}:
+    refuses(TypeError, "your function has returned", wait_for_callback, result)
 "#;
     output(replicas::python("-c", "127.0.0.1:1").arg(code))
         .await

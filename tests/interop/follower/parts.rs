@@ -75,11 +75,7 @@ impl Scene {
         let log = || self.log.as_file().try_clone().unwrap();
         program
             .envs(layout.0.map(|parts| ("PARTS", parts.to_string())))
-            .envs(
-                layout
-                    .1
-                    .map(|old| ("OLD_STREAMS", streams((Some(old), None)).join(" "))),
-            )
+            .env("OLD_STREAMS", streams((layout.1, None)).join(" "))
             .env("MONGODB_URL", &self.shop.url);
         let replica = Process::start_uncaptured(program.stdout(log()).stderr(log()));
         let (checkpoints, streams) = (self.shop.collection("_leasewarden_checkpoints"), streams(layout));

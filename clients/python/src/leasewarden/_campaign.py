@@ -64,6 +64,8 @@ class Campaign:
     def __init__(self, options: Options, shutdown: Flag | None, notify: Callable[[], None] = lambda: None) -> None:
         self.stream, self._url, self._body = options.stream, options.url, options.body
         self.ttl, self._kind = options.ttl, options.kind
+        # When this replica became a standby. A loop of calls sets it to its own start.
+        self.competing_since = monotonic()
         self._deadline = None if options.wait is None else monotonic() + options.wait
         # A server that has stood still may read a job's request after the hold of the same run has ended.
         is_due_once = options.wait == 0 and options.min_hold > 0

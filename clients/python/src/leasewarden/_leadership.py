@@ -142,9 +142,10 @@ def lead_until_shutdown(
     """
     options = Options(stream, ttl, watchdog=watchdog, min_hold=min_hold, shutdown=shutdown, url=url)
     _check_plain(work)
-    turns = Turns(options, restart, shutdown)
+    turns, began = Turns(options, restart, shutdown), time.monotonic()
     while not shutdown.is_set():
         with turns.next(), _lead(options, shutdown) as leadership:
+            leadership._campaign.competing_since = began
             turns.begin(leadership._campaign)
             _call(work, leadership)
             turns.returned(leadership._campaign)

@@ -11,8 +11,9 @@ from bson import decode
 from pymongo.database import Database
 from pymongo.errors import PyMongoError
 
+from ._callbacks import check_function, wait_for_callback
 from ._checkpoint import CHECKPOINTS, own_collection
-from ._errors import check_function, check_result, describe, failure_of
+from ._errors import describe, failure_of
 from ._events import RAW, Document, Event, order
 from ._failures import Failure
 from ._requests import DEADLINE
@@ -96,7 +97,7 @@ class DeadLetters:
         with pymongo.timeout(DEADLINE):
             parts = [letter, *filter(None, map(self._letters.find_one, ids[1:]))]
         try:
-            check_result(handler(decode(b"".join(part["event"] for part in parts), self._codec_options)))
+            wait_for_callback(handler(decode(b"".join(part["event"] for part in parts), self._codec_options)))
         except BaseException as raised:
             error = failure_of(raised)
             text = "a dead letter of %s has failed again, at the position %.300s: %s"

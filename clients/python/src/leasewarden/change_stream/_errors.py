@@ -1,9 +1,8 @@
 """Why a follower ends, what to do then, and which errors of MongoDB pass by themselves."""
 
-import inspect
 import shlex
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from pymongo.errors import (
     ConnectionFailure,
@@ -32,17 +31,22 @@ STALE_TOKEN = (
     "the checkpoint has a higher fencing token, so another replica leads. If the locks have moved to another store "
     "instead, stop all replicas, and set `token` to 0 with `{command} --keep-position`"
 )
+OTHER_SOURCE = (
+    "the checkpoint belongs to {saved}, but this follower follows {followed}. Correct the source, or give this "
+    "follower a stream of its own. If you have changed the source on purpose, finish its rollout, and run "
+    "`{command} --keep-position`, or with a rebuild hook `{command} --rebuild`"
+)
 UNDECODABLE = "cannot decode the {event}. Change the codec options, or run `{command} --skip`"
 _TEXTS = {
-    FENCED: "another follower has claimed the checkpoint, or it was deleted. Run only one follower for each stream",
+    FENCED: "another follower has claimed the checkpoint. Run only one follower for each stream",
     HISTORY_LOST: "the checkpoint has left the oplog, so events are lost. With a rebuild hook, run "
     "`{command} --rebuild`. Without one, run `{command} --from-now`, and repair your results from the current data",
     FOREIGN: "the checkpoint was made for another source, or copied from another database. If the data was copied too, "
     "run `{command} --from-now` before writes begin, or with a rebuild hook `{command} --rebuild`. If only the "
     "checkpoint has moved, run `{command} --keep-position`",
     CANNOT_CONTINUE: "cannot continue these streams: {streams}. Correct their names, or run their followers until each "
-    "has a usable position. To begin without their events instead, run `{command} --from-now`, or with a rebuild hook "
-    "`{command} --rebuild`",
+    "has a usable position. In a new environment, name none. To begin without their events instead, run "
+    "`{command} --from-now`, or with a rebuild hook `{command} --rebuild`",
     INVALIDATED: INVALIDATED + ". With a rebuild hook, run `{command} --rebuild`. To go on with the events since then "
     "instead, run `{command} --skip`",
     HANDLER: "the handler failed on the {event}, and gets the same event again at the next start. Fix it, or run "
@@ -62,8 +66,9 @@ _PASSING_LABELS = (
     "TransientTransactionError",
     "UnknownTransactionCommitResult",
 )
-# Somebody has ended the cursor or the request. These do not always have a label.
-_PASSING_CODES = (43, 175, 237, 11601)
+# Somebody has ended the cursor or the request, or is dropping the database. These do not always have a label.
+_PASSING_CODES = (43, 175, 215, 237, 11601)
+HISTORY_LOST_CODES = (136, 286)
 _NO_SUCH_TRANSACTION = 251
 # Errors of the server whose own text does not tell their cause.
 _HINTS: dict[int | None, str] = {
@@ -97,18 +102,26 @@ class Fatal(Exception):
     skip_to: Document | None = None
     """The position after the obstacle, for `leasewarden checkpoint --skip`."""
     text: str | None = None
-    streams: str = ""
-    """The streams that cannot be continued, with the reasons."""
+    names: dict[str, str] = field(default_factory=dict)
+    """The values of further placeholders in the text."""
+
+    @property
+    def is_position_lost(self) -> bool:
+        return self.kind in (HISTORY_LOST, FOREIGN) and self.text != OTHER_SOURCE
 
     def explain(self, stream: str) -> str:
         text = self.text or _TEXTS.get(self.kind, self.kind)
         command = f"leasewarden checkpoint {shlex.quote(stream)}"
-        text = text.format(event=self.event, streams=self.streams, command=command)
+        text = text.format(event=self.event, command=command, **self.names)
         return f"{text}: {describe(self.cause)}" if self.cause else text
 
 
 class Stopped(Exception):
     """The leadership is lost, or the work should stop."""
+
+
+class Unawaitable(TypeError):
+    """The user's function has returned unfinished work that nobody can wait for. The event is not at fault."""
 
 
 class Changed(Exception):
@@ -178,17 +191,3 @@ def describe(error: BaseException) -> str:
 def shorten(text: str) -> str:
     """At most 1,000 bytes of valid text. An error may quote a whole document."""
     return text.encode(errors="replace")[:1000].decode(errors="ignore")
-
-
-def check_function(name: str, function: object) -> None:
-    """Nobody would await a coroutine or iterate over a generator, so each event would count as handled."""
-    lazy = inspect.iscoroutinefunction, inspect.isgeneratorfunction, inspect.isasyncgenfunction
-    if not callable(function) or any(is_kind(function) for is_kind in lazy):
-        raise TypeError(f"{name} must be a function that is not async and has no yield, but is {function!r}")
-
-
-def check_result(result: object) -> None:
-    """A lambda around an async function passes `check_function`."""
-    if inspect.iscoroutine(result):
-        result.close()
-        raise TypeError("your function returned a coroutine, which nobody awaits. Run it, for example with asyncio.run")

@@ -8,8 +8,8 @@ from pymongo.collection import Collection
 from pymongo.database import Database
 
 from .._leadership import Leadership
+from ._callbacks import check_function
 from ._dead_letters import DeadLetters
-from ._errors import check_function
 from ._events import Document
 from ._failures import Decision, Failure, Skip, Stop, by_default
 from ._run import Run
@@ -20,14 +20,15 @@ from ._source import Source
 class Follower:
     """Follows the changes of a collection or a database while this process leads.
 
-    The checkpoint has the name of the leadership's stream, so give each follower a stream of its own.
+    The checkpoint has the name of the leadership's stream, and refuses a follower of another source.
 
     - `source`: its codec options decode the events. Of a database, Leasewarden's own collections are left out.
     - `pipeline`: stages such as `$match`. They must keep `_id` and `operationType`.
     - `checkpoint_in`: the database of the checkpoint, on any client. Default: that of the source.
     - `continues`: the streams whose work this one takes over, after a rename or a change of parts. Without a position
-      of its own, it begins at their oldest, and does not rebuild. It fails if only some have a usable position. Stop
-      their followers first. Events that only some of them have handled come again, even with transactions.
+      of its own, it begins at their oldest, and does not rebuild. It fails unless each has a usable position. Only if
+      none has a checkpoint does `rebuild` or a starting point apply instead. Stop their followers first. Events that
+      only some of them have handled come again, even with transactions.
     - `on_failure`: decides about an event that has failed. Default: five attempts, and then `Stop()`.
     - `dead_letters`: instead of that stop, stores the event and skips it.
     - `rebuild`: builds your results from the existing documents, if there is no position, or on request. Changes since
@@ -82,6 +83,7 @@ class Follower:
         Returns when the leadership is no longer valid. After a request to stop, the next leader repeats nothing.
         Passing faults of MongoDB are logged and retried. Other errors fail the leadership, and raise `FollowError`.
 
+        If the handler returns futures, as from `pool.submit`, the event is handled once they have succeeded.
         An exception of the handler goes to `on_failure` first. So does a panic in an extension, and an event that
         cannot be decoded. An exit or a cancellation, such as `KeyboardInterrupt`, only ends the follower.
         An error with the label `SystemOverloadedError` is retried without a limit, also if a hook raises it.

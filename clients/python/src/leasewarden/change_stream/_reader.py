@@ -2,16 +2,16 @@
 
 import time
 from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 
 from pymongo.errors import NetworkTimeout, OperationFailure
 
-from ._errors import FOREIGN, HISTORY_LOST, INVALIDATED, Fatal, code, explained, is_passing
+from ._errors import FOREIGN, HISTORY_LOST, HISTORY_LOST_CODES, INVALIDATED, Fatal, code, explained, is_passing
 from ._events import Document, Event, cluster_time, order, unsplit
 from ._requests import DEADLINE, Requests
 from ._source import Cursor, Source
 
 _CANNOT_RESUME = 280
-_HISTORY_LOST = (136, 286)
 # How many events are read one by one after a batch has failed, and how many are searched at once for the cause.
 _STEPS = 1000
 # The position moves even on a quiet stream, because an idle primary writes to its oplog about every 10 seconds.
@@ -45,12 +45,22 @@ class Reader:
 
     def __iter__(self) -> Iterator[Event | None]:
         """Yields None whenever there is nothing to handle."""
-        try:
+        with _naming_lost_history():
             yield from self._recovering()
-        except OperationFailure as error:
-            if error.code in _HISTORY_LOST:
-                raise Fatal(HISTORY_LOST) from error
-            raise
+
+    def adopted(self) -> Document:
+        """Makes the position of another source fit this one.
+
+        The server refuses the position of an event that this source does not have. Then this returns the one before
+        all events of that time.
+        """
+        with _naming_lost_history():
+            try:
+                stubs, reached = self._stubs(1)
+            except Fatal:
+                return self._source.position_before(self._requests, self.position)
+        # Without an event, the server has not checked the position, but it has found a later one.
+        return self.position if stubs else reached
 
     def read_again(self, stub: Event) -> Event | None:
         """Asks the server once more for an event that it could not send. None if the pipeline drops it now."""
@@ -161,6 +171,16 @@ class Reader:
         return None
 
 
+@contextmanager
+def _naming_lost_history() -> Iterator[None]:
+    try:
+        yield
+    except OperationFailure as error:
+        if error.code in HISTORY_LOST_CODES:
+            raise Fatal(HISTORY_LOST) from error
+        raise
+
+
 def _whole_events(cursor: Cursor) -> Iterator[Event | None]:
     """Yields None after an empty batch, but never inside a split event."""
     fragments: list[Event] = []
@@ -168,7 +188,7 @@ def _whole_events(cursor: Cursor) -> Iterator[Event | None]:
         try:
             batch = cursor.batch()
         except OperationFailure as error:
-            if is_passing(error) or code(error) in (_CANNOT_RESUME, *_HISTORY_LOST):
+            if is_passing(error) or code(error) in (_CANNOT_RESUME, *HISTORY_LOST_CODES):
                 raise
             raise _BadEvent(error) from error
         if not batch and not fragments and cursor.is_alive:

@@ -13,8 +13,9 @@ from pymongo.errors import OperationFailure, PyMongoError, ServerSelectionTimeou
 
 from .._leadership import Leadership
 from . import _errors as errors
+from ._callbacks import wait_for_callback
 from ._checkpoint import Checkpoint
-from ._errors import Changed, Fatal, FollowError, Stopped, check_result, describe, explained, failure_of, is_passing
+from ._errors import Changed, Fatal, FollowError, Stopped, describe, explained, failure_of, is_passing
 from ._events import RAW, Document, Event, age
 from ._failures import Decision, Failure, Retry, Skip, Stop, backoff
 from ._reader import Reader
@@ -26,6 +27,8 @@ from ._start import log_source, start
 _SAVE_INTERVAL = 1
 # Keeps the position of a quiet stream inside the oplog.
 _IDLE_SAVE_INTERVAL = 10
+# The same, while the source does not exist.
+_MISSING_SAVE_INTERVAL = 3600
 # A hook that skips every event keeps the stream moving, although no work gets done.
 _SKIPS_AS_PROBLEM = 10
 # How often a pause shows progress. A watchdog must allow more anyway, because a quiet stream shows it once a second.
@@ -60,17 +63,21 @@ class Run:
         # The attempts at an event count on after a new start, or they would have no bound.
         self._failed: Document | None = None
         self._attempts = 0
-        self._has_logged_source = False
+        # None until the server was asked.
+        self._is_source_missing: bool | None = None
 
     def follow(self) -> None:
+        last_saved = None
         with suppress(Stopped):
             while True:
-                self._checkpoint = Checkpoint(self._settings.checkpoint_in, self._leadership, self._requests)
+                self._checkpoint = Checkpoint(self._settings, self._leadership, self._requests, last_saved)
                 with closing(self._checkpoint):
                     try:
                         self._follow_or_recover()
                     except Changed:
-                        _log.warning("the checkpoint of %s was changed by hand, so it starts again", self._stream)
+                        text = "the checkpoint of %s was changed by hand, or deleted and is restored. %s"
+                        _log.warning(text, self._stream, "The stream goes on from it")
+                last_saved = self._checkpoint.position
 
     def _follow_or_recover(self) -> None:
         try:
@@ -86,18 +93,16 @@ class Run:
             self._fail(fatal)
 
     def _request_rebuild(self, why: Fatal) -> None:
-        is_lost = why.kind in (errors.HISTORY_LOST, errors.FOREIGN)
         # If a new position is lost before its first use, another rebuild would not help.
-        if not is_lost or not self._settings.rebuild_when_lost or self._has_requested_rebuild:
+        if not why.is_position_lost or not self._settings.rebuild_when_lost or self._has_requested_rebuild:
             raise why
         _log.warning("%s has lost its position, and will be rebuilt", self._stream)
         self._checkpoint.update({"rebuild": {}, **({"origin": None} if why.kind == errors.FOREIGN else {})})
         self._has_requested_rebuild = True
 
     def _follow(self) -> None:
-        if not self._has_logged_source:
-            log_source(self._settings.source, self._stream, self._requests)
-            self._has_logged_source = True
+        if self._is_source_missing is None:
+            self._is_source_missing = log_source(self._settings.source, self._stream, self._requests)
         position = start(self._settings, self._leadership, self._requests, self._checkpoint)
         reader = Reader(self._settings.source, self._requests, position, self._reports.progress)
         self._saved_at, has_stopped = time.monotonic(), False
@@ -105,10 +110,11 @@ class Run:
             for event in reader:
                 self._requests.check()
                 if event:
+                    self._is_source_missing = False
                     self._deliver(event, reader)
                 else:
                     self._reports.set_lag(0)
-                    if time.monotonic() - self._saved_at >= _IDLE_SAVE_INTERVAL:
+                    if time.monotonic() - self._saved_at >= _IDLE_SAVE_INTERVAL and not self._may_be_misspelt():
                         self._unsaved = reader.position
                 self._reports.progress()
                 self._reports.set_problem("skipping-events" if self._skips >= _SKIPS_AS_PROBLEM else None)
@@ -124,13 +130,19 @@ class Run:
             try:
                 if self._leadership.remaining():
                     self._save()
-                    if has_stopped:
-                        self._checkpoint.pass_filtered_events(self._settings.source)
+                    if has_stopped and not self._is_source_missing:
+                        self._checkpoint.pass_filtered_events()
             except (PyMongoError, Fatal, Changed) as error:
                 _log.warning(
                     "%s could not save its checkpoint, and may repeat events (%s)", self._stream, type(error).__name__
                 )
             self._unsaved = None
+
+    def _may_be_misspelt(self) -> bool:
+        """Whether a quiet stream should keep its position, so that a corrected name gets the events since then."""
+        self._is_source_missing = bool(self._is_source_missing) and self._settings.source.is_missing(self._requests)
+        saved = self._checkpoint.position
+        return self._is_source_missing and saved is not None and age(saved) < _MISSING_SAVE_INTERVAL
 
     def _deliver(self, event: Event, reader: Reader) -> None:
         self._reports.set_lag(age(event.position))
@@ -201,7 +213,12 @@ class Run:
             self._save()
             self._checkpoint.start_transaction(event.position)
         try:
-            check_result(self._handler(decoded, self._checkpoint.session))
+            wait_for_callback(self._handler(decoded, self._checkpoint.session), self._leadership)
+        except Stopped:
+            raise
+        except errors.Unawaitable as mistake:
+            # A retry would start the work again, and a hook might skip every event.
+            raise Fatal(errors.HANDLER, mistake, text="the follower cannot wait for its handler") from mistake
         except BaseException as error:
             self._checkpoint.abort()
             return errors.HANDLER, failure_of(error)
@@ -232,7 +249,7 @@ class Run:
     def _save(self) -> None:
         position, self._unsaved = self._unsaved, None
         if position:
-            self._checkpoint.update({"resumeToken": position})
+            self._checkpoint.save(position)
             self._saved_at = time.monotonic()
 
     def _wait_to_retry(self, error: PyMongoError) -> None:

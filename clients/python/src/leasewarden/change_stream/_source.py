@@ -4,14 +4,15 @@ This runs `aggregate` itself. pymongo's `watch` decodes a part of each event, an
 the drop of a collection.
 """
 
+import time
 from collections.abc import Iterable
 from typing import Any
 
-from bson import encode
+from bson import Timestamp, encode
 from bson.raw_bson import RawBSONDocument
 from pymongo.collection import Collection
 from pymongo.database import Database
-from pymongo.errors import OperationFailure
+from pymongo.errors import NetworkTimeout, OperationFailure
 from pymongo.read_concern import ReadConcern
 
 from ._events import LENIENT, RAW, Document, Event, cluster_time, order
@@ -31,6 +32,8 @@ _OPTIONS = [*_START, *_IMAGES, *_KINDS, *_COMMAND, "batch_size", "max_await_time
 _LONGEST_WAIT_MS = 5000
 # For cursors on events that exist already.
 _SHORT_WAIT_MS = 50
+# For the search through some minutes of the oplog, which has many replies.
+_SEARCH_LIMIT = 120
 _API_STRICT_ERROR = 323
 
 
@@ -47,6 +50,9 @@ class Source:
         def given(names: dict[str, str]) -> dict[str, Any]:
             return {names[name]: options[name] for name in names if options.get(name) is not None}
 
+        is_database = isinstance(source, Database)
+        self.namespace = {"db": source.name} if is_database else {"db": source.database.name, "coll": source.name}
+        """As the field `source` of a checkpoint has it."""
         self.codec_options = source.codec_options
         self.start, self._images, self._kinds, self._command = map(given, (_START, _IMAGES, _KINDS, _COMMAND))
         self._batch_size: int = options.get("batch_size") or 0
@@ -57,14 +63,17 @@ class Source:
             RawBSONDocument(encode(stage, codec_options=self.codec_options), RAW) for stage in stages
         ]
         self._has_stages = bool(stages)
-        if isinstance(source, Database):
+        if is_database:
             # This runs before images are looked up, which our collections do not have. The second branch never matches.
             # It keeps the server from turning the first into a filter on the oplog, which is slow if most events pass.
             self._pipeline.insert(0, {"$match": {"$or": [{"ns.coll": {"$nin": _OWN_COLLECTIONS}}, {"_id": 0}]}})
 
     def __str__(self) -> str:
-        """Such as `shop.orders`, or `the database shop`."""
-        return self._target.full_name if isinstance(self._target, Collection) else f"the database {self._target.name}"
+        return name_of(self.namespace)
+
+    def overlaps(self, other: Document) -> bool:
+        """Whether the source in a checkpoint has events in common with this one."""
+        return all(other.get(part, name) == name for part, name in self.namespace.items())
 
     def is_missing(self, requests: Requests) -> bool:
         """Whether the server says that the source does not exist. It opens a stream for any name, also a wrong one."""
@@ -113,6 +122,22 @@ class Source:
                 raise
         return self._open(requests, {"startAfter": after}, [_STUB], size)
 
+    def position_before(self, requests: Requests, other: Document) -> Document:
+        """The position before all events at the time of another position."""
+        return self.events(requests, {"startAtOperationTime": cluster_time(other)}).reached
+
+    def before_drop(self, requests: Requests, since: Timestamp, now: Timestamp) -> Document | None:
+        """The position before the first drop or rename of the source in this time."""
+        drops = {"$match": {"operationType": "invalidate"}}
+        cursor = self._open(requests, {"startAtOperationTime": since}, [drops], 1, _SHORT_WAIT_MS)
+        end = time.monotonic() + _SEARCH_LIMIT
+        while not (found := cursor.batch()):
+            if cluster_time(cursor.reached) >= now:
+                return None
+            if time.monotonic() > end:
+                raise NetworkTimeout("the server has not searched its oplog")
+        return self.position_before(requests, found[0].position)
+
     def _open(
         self, requests: Requests, options: Document, stages: Iterable[Document], size: int, wait_ms: int = 0
     ) -> Cursor:
@@ -122,6 +147,11 @@ class Source:
         cursor = requests.send(lambda: self._target.aggregate(pipeline, batchSize=0, **command))
         cursor._batch_size = size  # the method `batch_size` would turn 1 into 2
         return Cursor(requests, cursor)
+
+
+def name_of(namespace: Document) -> str:
+    """Such as `shop.orders`, or `the database shop`."""
+    return f"{namespace['db']}.{namespace['coll']}" if "coll" in namespace else f"the database {namespace['db']}"
 
 
 def _confined(query: Document, chosen: list[str]) -> Document:
