@@ -117,8 +117,9 @@ check_example() {
     mkdir -p "$work"/{leasewarden,shipping}/target
     touch "$work"/{leasewarden,shipping}/target/huge
     build shipping 'first build' '.* shipping' "$context"
-    # Without a cluster, the program only gets as far as this error.
-    prints shipping 'found no cluster'
+    # Without its Secret, the program only gets as far as this error.
+    prints shipping 'set MONGODB_URL'
+    "$(files_of shipping)/usr/local/bin/leasewarden" --version
     [ -s "$(files_of shipping)/etc/ssl/certs/ca-certificates.crt" ] || die "the example's image has no CA certificates"
     edit shipping/src/main.rs
     build shipping 'edit in src' shipping "$context"
@@ -133,5 +134,6 @@ check_example() {
 git archive --prefix=leasewarden/ HEAD | tar --extract --directory "$work"
 make_base_images >/dev/null
 check_ours
+buildah tag leasewarden "$(sed -n 's/^ARG LEASEWARDEN_IMAGE=//p' examples/shipping/Dockerfile)"
 check_cross_compilation
 check_example

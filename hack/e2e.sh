@@ -51,7 +51,7 @@ fi
 [ "$(id -u)" = 0 ] || die "root is needed, for namespaces and containerd: sudo -E make e2e"
 missing=()
 for program in containerd:containerd ctr:containerd runc:runc iptables:iptables ipset:ipset ip:iproute2 unshare:util-linux \
-    setpriv:util-linux cc:gcc faketime:faketime pgrep:procps curl:curl; do
+    setpriv:util-linux cc:gcc faketime:faketime pgrep:procps curl:curl pidof:sysvinit-utils tini:tini; do
     command -v "${program%%:*}" >/dev/null || missing+=("${program##*:}")
 done
 [ -x /usr/lib/cni/bridge ] || missing+=(containernetworking-plugins)
@@ -181,7 +181,7 @@ cmp "$work/images/leasewarden.tar" "$work/again.tar" || die "two images of the s
 [[ $(readelf --program-headers "$work/bin/leasewarden") != *INTERP* ]] || die "the program is not static"
 hack/image.sh "$work/images/coordinator.tar" leasewarden.local/coordinator:1 "$BIN/examples/coordinator"
 hack/image.sh "$work/images/shipping.tar" docker.io/library/shipping:1 "$BIN/examples/shipping"
-hack/guide-images.sh "$work/images" "$work/bin/leasewarden" "$BIN/examples/order_server"
+hack/guide-images.sh "$work/images" "$work/bin/leasewarden" "$BIN/examples/order_server" "$BIN/examples/follower"
 hack/image.sh "$work/images/pause.tar" leasewarden.local/pause:1 "$work/bin/pause"
 
 echo "e2e: starting the node"

@@ -1,12 +1,29 @@
 #!/usr/bin/env bash
 # Makes stand-ins for the images that the guides name, so that `make e2e` can deploy their manifests unchanged.
 #
-#   hack/guide-images.sh FOLDER LEASEWARDEN ORDER_SERVER
+#   hack/guide-images.sh FOLDER LEASEWARDEN ORDER_SERVER FOLLOWER
 set -euo pipefail
 cd "$(dirname "$0")/.."
-images=$1 leasewarden=$2 order_server=$3
+images=$1 leasewarden=$2 order_server=$3 follower=$4
 files=$(mktemp -d)
 trap 'rm -rf "$files"' EXIT
+
+# A program of conda-forge looks for its shared libraries beside its own folder.
+copy_libraries() { # image, files...
+    local file
+    mkdir -p "$files/$1/usr/local/lib"
+    for file in $(ldd "${@:2}" | grep -o "=> /[^ ]*/\.\./[^ ]*" | cut -c 4- | sort -u); do
+        cp --no-clobber "$file" "$files/$1/usr/local/lib"
+    done
+}
+
+# change-streams-kubernetes.md. rust-kubernetes.md has the tag 1.
+install -D "$follower" "$files/shipping/usr/local/bin/shipping"
+install "$leasewarden" "$(type -P sh)" "$(type -P pidof)" "$files/shipping/usr/local/bin"
+LEASEWARDEN_IMAGE_FILES=$files/shipping hack/image.sh "$images/follower.tar" docker.io/library/shipping:2 "$(type -P tini)" -- /usr/local/bin/shipping
+mongod=$(hack/tools.sh mongod)
+copy_libraries mongo "$mongod"
+LEASEWARDEN_IMAGE_FILES=$files/mongo hack/image.sh "$images/mongo.tar" docker.io/library/mongo:8.0 "$mongod"
 
 # sidecar.md
 for program in sh sed sleep; do
@@ -36,9 +53,6 @@ library=$("$python" -c 'import sysconfig; print(sysconfig.get_path("stdlib"))')
 copy=$files/worker/usr/local/lib/${library##*/}
 mkdir -p "$copy"
 tar --create --directory "$library" --exclude={test,'config-*',idlelib,pydoc_data,site-packages} . | tar --extract --directory "$copy"
-# It also looks there for its shared libraries.
-for file in $(ldd "$python" "$library"/lib-dynload/*.so | grep -o "=> /[^ ]*/\.\./[^ ]*" | cut -c 4- | sort -u); do
-    cp --no-clobber "$file" "${copy%/*}"
-done
+copy_libraries worker "$python" "$library"/lib-dynload/*.so
 cp -R clients/python/src/leasewarden "$copy/"
 LEASEWARDEN_IMAGE_FILES=$files/worker hack/image.sh "$images/worker.tar" docker.io/library/worker:1 "$python" -u /orders.py

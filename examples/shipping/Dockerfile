@@ -1,5 +1,9 @@
 # docker build --build-context leasewarden=../leasewarden --tag shipping:1 .
 
+# The image that the chart runs.
+ARG LEASEWARDEN_IMAGE=ghcr.io/leasewarden/leasewarden:0.1.7
+FROM $LEASEWARDEN_IMAGE AS cli
+
 # If you pin a version, it must not be older than the Rust that wrote your Cargo.lock.
 FROM rust:1-bookworm AS build
 RUN apt-get update && apt-get install --yes --no-install-recommends rsync && rm -rf /var/lib/apt/lists/*
@@ -19,6 +23,8 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry,sharing=locked \
 
 FROM debian:bookworm-slim
 RUN apt-get update && apt-get install --yes --no-install-recommends ca-certificates tini && rm -rf /var/lib/apt/lists/*
+# For `kubectl exec`, to inspect and repair a stream from inside the cluster.
+COPY --from=cli /usr/local/bin/leasewarden /usr/local/bin/
 COPY --from=build /usr/local/bin/shipping /usr/local/bin/
 # With runAsNonRoot, Kubernetes needs a numeric user.
 USER 65532:65532

@@ -39,6 +39,8 @@ spec:
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
+          # Such as MONGODB_URL.
+          envFrom: [{secretRef: {name: shipping, optional: true}}]
           ports: [{name: probes, containerPort: 8081}]
           # The program may take 5 minutes to start.
           startupProbe:
@@ -56,8 +58,8 @@ spec:
             # A blocked thread keeps the program from exiting, so the usual 30 s would only delay its restart.
             terminationGracePeriodSeconds: 5
           resources:
-            requests: {cpu: 10m}
-            limits: {memory: 128Mi}
+            requests: {cpu: 10m, memory: 32Mi}
+            limits: {memory: 256Mi}
           # These settings meet the Pod Security Standard `restricted`.
           securityContext:
             allowPrivilegeEscalation: false

@@ -50,6 +50,10 @@ fn the_guides_show_the_tested_programs() {
         let (_comment, code) = program.split_once("\n\n").unwrap();
         shows(guide, code);
     }
+    shows(
+        include_str!("../../docs/change-streams-kubernetes.md"),
+        include_str!("../../examples/shipping/src/main.rs"),
+    );
     let copies = include_str!("../../examples/mirror.py");
     let hook = copies.find("def rebuild").unwrap()..copies.find("\n\ndef copy").unwrap();
     shows(python, &copies[hook]);

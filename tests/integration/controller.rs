@@ -218,7 +218,9 @@ fn the_pages_show_the_examples() {
         let code = source.split(&format!("// [{name}]\n")).nth(1).unwrap();
         assert!(page.contains(&format!("```rust\n{code}```")), "[{name}] differs");
     }
-    let shipping = include_str!("../../examples/shipping/src/main.rs");
+    let (_, shipping) = include_str!("../e2e/examples/shipping.rs")
+        .split_once("// The rest is the program.\n")
+        .unwrap();
     assert!(include_str!("../../docs/rust-kubernetes.md").contains(shipping));
     let (_comment, service) = include_str!("../../examples/embed.rs")
         .split_once("\n\n")

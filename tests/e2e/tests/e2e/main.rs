@@ -8,6 +8,7 @@ mod support;
 
 mod attacks;
 mod failing;
+mod follower;
 mod getting_started;
 mod installing;
 mod leader_service;

@@ -1,4 +1,4 @@
-//! Deploys `examples/shipping` with the commands of `docs/rust-kubernetes.md`, and causes the faults that the page lists.
+//! Deploys the program of `docs/rust-kubernetes.md` with the commands of that page, and causes the faults that the page lists.
 //!
 //! The reader has only the role `admin` in one namespace, and the chart knows nothing of that namespace.
 
