@@ -14,18 +14,6 @@ pub(crate) fn assert_kept(released: &Facts, today: &Facts) {
     assert!(missing.is_empty(), "only the release has {missing:#?}");
 }
 
-/// Call this wherever a test allows a difference. `entry` is the beginning of an entry under *When you upgrade* of this version.
-#[track_caller]
-pub(crate) fn assert_announced(entry: &str) {
-    let mut versions = include_str!("../../CHANGELOG.md").split("\n## ").skip(1);
-    let mut sections = versions.next().unwrap().split("\n### ");
-    let steps = sections.find(|section| section.starts_with("When you upgrade"));
-    assert!(
-        steps.is_some_and(|steps| steps.contains(&format!("\n- {entry}"))),
-        "the changelog has no upgrade step that begins with {entry:?}. After a release, delete this allowance"
-    );
-}
-
 /// All plain values with their paths. A path omits what an addition may change: positions in lists, references and alternatives.
 fn leaves<'a>(root: &'a Value, path: &str, value: &'a Value) -> Vec<(String, &'a Value)> {
     match value {

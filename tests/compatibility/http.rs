@@ -1,6 +1,6 @@
 //! The routes of `leasewarden serve`, and metrics.
 
-use leasewarden_harness::eventually;
+use leasewarden_harness::{assert_announced, eventually};
 
 use crate::{facts, support::compare};
 
@@ -12,7 +12,7 @@ async fn serve_keeps_its_routes_answers_metrics_and_log() {
         server.gets_ready().await;
         let openapi = server.request("/openapi.json", "").await.json();
         let mut found = facts::schema(&openapi, "/paths");
-        facts::assert_announced("**`serve` waits for a service until it ends**");
+        assert_announced("**`serve` waits for a service until it ends**");
         found.retain(|fact| !fact.ends_with(r#"code/const = "moved""#));
         let requests = [
             ("/healthz", ""),

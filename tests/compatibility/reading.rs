@@ -1,11 +1,11 @@
 //! The previous release and this version read the same locks, and show the same: in tables, as JSON, and on the dashboard.
 
 use leasewarden::{InstanceId, StreamName, Ttl};
-use leasewarden_harness::{Store, eventually};
+use leasewarden_harness::{Store, assert_announced, eventually};
 use serde_json::{Value, json};
 
 use crate::{
-    facts::{assert_announced, same, table},
+    facts::{same, table},
     leases::{HOUR, PAUSE, Term, labels, write},
     support::{Server, Stage},
 };

@@ -108,8 +108,8 @@ pub(super) async fn a_typo_in_the_only_continued_stream_saves_no_position(scene:
     scene.checkpoints().insert_one(old).await.unwrap();
     scene.shop.insert(1..=2).await;
     for _ in 0..2 {
-        let typo = scene.spawn(&json!({"continues": ["changess"]})).await;
-        let log = typo.fails("changess (no checkpoint)").await;
+        let typo = scene.spawn(&json!({"continues": ["change"]})).await;
+        let log = typo.fails("change (no checkpoint)").await;
         assert!(log.contains("`leasewarden checkpoint audit --from-now`"), "{log}");
         assert_eq!(scene.place().await, doc! {});
     }

@@ -2,7 +2,7 @@
 
 use std::{fs, path::PathBuf, process::Command};
 
-use leasewarden_harness::{Mongo, Process, Release, Signal, Store, eventually, output};
+use leasewarden_harness::{Mongo, Process, Release, Signal, Store, assert_announced, eventually, output};
 use mongodb::bson::{DateTime, doc};
 use tempfile::TempDir;
 
@@ -109,7 +109,8 @@ async fn the_parts_share_the_events(desk: Desk) {
     let mut program = desk
         .save("parts.py", &desk.manual.read("examples/parts.py"))
         .await;
-    let mut replica = Process::start(program.env("PARTS", "2"));
+    assert_announced("**A new stream fails if none of the streams in `continues` has a checkpoint**");
+    let mut replica = Process::start(program.env("PARTS", "2").env("OLD_STREAMS", ""));
     for part in 0..2 {
         replica
             .logs(&format!("orders-{part}-of-2 had no checkpoint"))

@@ -14,7 +14,7 @@ mod scenarios;
 mod shop;
 
 use leasewarden_harness::{eventually_within, output};
-use mongodb::bson::doc;
+use mongodb::bson::{Document, doc};
 
 use self::{
     faults::miss_no_event,
@@ -77,6 +77,11 @@ for result in submitted, failing, lazy(1), map(print, [1]), asyncio.sleep(0), {"
         .success();
 }
 
+/// The followers of these tests have locks of their own, and follow either the orders or the whole database.
+fn for_any_follower() -> Document {
+    doc! { "$set": { "token": 0 }, "$unset": { "source": 1 } }
+}
+
 async fn audits(shop: &Shop, count: i32) {
     eventually_within(PATIENCE, "it audits", async || {
         shop.audited().await.contains(&(count - 1)).then_some(())
@@ -87,6 +92,7 @@ async fn audits(shop: &Shop, count: i32) {
 
 async fn python_takes_over_from_rust(shop: Shop) {
     shop.backlog(0..3).await;
+    shop.edit_checkpoint(for_any_follower()).await;
     let deployment = Deployment::new(&shop, Program::Python).await;
     with_open_transaction(&shop, async {
         let replica = deployment.start("next");
@@ -94,7 +100,7 @@ async fn python_takes_over_from_rust(shop: Shop) {
         replica.terminate().await;
     })
     .await;
-    shop.edit_checkpoint(doc! { "$set": { "token": 0 } }).await;
+    shop.edit_checkpoint(for_any_follower()).await;
     shop.insert([3]).await;
     shop.follow(shop.orders()).await.handles([3]).await;
 }
@@ -133,7 +139,7 @@ async fn python_loses_no_event_and_handles_none_late(shop: Shop) {
 /// https://github.com/PeerDB-io/peerdb/issues/3246
 async fn expanded_events_can_be_turned_off(shop: Shop) {
     shop.stop_at_an_expanded_event().await;
-    shop.edit_checkpoint(doc! { "$set": { "token": 0 } }).await;
+    shop.edit_checkpoint(for_any_follower()).await;
     shop.insert([0]).await;
     let deployment = Deployment::new(&shop, Program::Python).await;
     let _replica = deployment.start("plain");

@@ -54,7 +54,7 @@ pub use self::{
     machine::{free_port, is_alive, is_stopped, now, require},
     namespace::{Namespace, install_crd},
     process::Process,
-    release::Release,
+    release::{Release, assert_announced},
     replica::{Replica, Standby},
     servers::{Chromium, Mongo, Mongod, Postgres, Redis, SecuredMongo},
     standstill::{Standstill, notice_standstill, resend_after_standstill},

@@ -45,3 +45,15 @@ fn script(arguments: &[&str]) -> PathBuf {
     assert!(output.status.success(), "{errors}");
     String::from_utf8(output.stdout).unwrap().trim_end().into()
 }
+
+/// Call this wherever a test allows a difference. `entry` is the beginning of an entry under *When you upgrade* of this version.
+#[track_caller]
+pub fn assert_announced(entry: &str) {
+    let mut versions = include_str!("../../../CHANGELOG.md").split("\n## ").skip(1);
+    let mut sections = versions.next().unwrap().split("\n### ");
+    let steps = sections.find(|section| section.starts_with("When you upgrade"));
+    assert!(
+        steps.is_some_and(|steps| steps.contains(&format!("\n- {entry}"))),
+        "the changelog has no upgrade step that begins with {entry:?}. After a release, delete this allowance"
+    );
+}
