@@ -147,13 +147,7 @@ fn the_guide_leads_to_three_followers_that_lose_no_event() {
         runtime: Runtime::new().unwrap(),
     };
     let namespace = &reader.namespace;
-    namespace.kubectl(&[
-        "create",
-        "rolebinding",
-        "kim",
-        "--clusterrole=admin",
-        "--user=kim",
-    ]);
+    namespace.add_admin("kim");
     let _release = Release::install("follower", &home, &["replicaCount=1"]);
     let _proxy = KubeProxy::start(node()).unwrap();
     let pods = || living(&namespace.json(&["get", "pods", "--selector=app=shipping"]));

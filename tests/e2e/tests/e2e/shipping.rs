@@ -62,13 +62,7 @@ fn pods(namespace: &Namespace) -> Vec<String> {
 #[test]
 fn the_guide_leads_to_three_pods_that_survive_its_faults() {
     let (home, namespace) = (Namespace::new("shipping-operator"), Namespace::new(NAME));
-    namespace.kubectl(&[
-        "create",
-        "rolebinding",
-        "kim",
-        "--clusterrole=admin",
-        "--user=kim",
-    ]);
+    namespace.add_admin("kim");
     let release = Release::install(NAME, &home, &["replicaCount=1"]);
     follow("3. Enable crash takeover");
     keep("shipping.txt", &follow("4. Deploy it"));

@@ -61,6 +61,18 @@ impl Namespace {
         self.kubectl(&["apply", "--filename", &file.to_string_lossy()]);
     }
 
+    /// Gives a user the role `admin` in this namespace.
+    pub(crate) fn add_admin(&self, user: &str) {
+        self.kubectl(&[
+            "create",
+            "rolebinding",
+            user,
+            "--clusterrole=admin",
+            "--user",
+            user,
+        ]);
+    }
+
     /// The status of a `ChangeStreamLeader`, or null if there is none.
     pub(crate) fn status(&self, name: &str) -> Value {
         let object = node().json(&["get", "csleaders", "-n", &self.0, name]);
