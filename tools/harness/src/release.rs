@@ -49,7 +49,10 @@ fn script(arguments: &[&str]) -> PathBuf {
 /// Call this wherever a test allows a difference. `entry` is the beginning of an entry under *When you upgrade* of this version.
 #[track_caller]
 pub fn assert_announced(entry: &str) {
-    let mut versions = include_str!("../../../CHANGELOG.md").split("\n## ").skip(1);
+    // Read it at run time, or each edit of the changelog would compile all tests again.
+    let changelog =
+        std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../CHANGELOG.md")).unwrap();
+    let mut versions = changelog.split("\n## ").skip(1);
     let mut sections = versions.next().unwrap().split("\n### ");
     let steps = sections.find(|section| section.starts_with("When you upgrade"));
     assert!(
