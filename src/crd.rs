@@ -414,8 +414,8 @@ pub struct PastLeader {
     /// operator did not see it.
     pub ended: Ended,
 
-    /// Set if the leader crashed, and the operator released the lock for it. It says why the container ended: OOMKilled, Error, or
-    /// Completed for exit code 0.
+    /// Set if the leader crashed, and its lock was released for it. Restarted: its container did that after a restart. Otherwise the
+    /// operator did, and this says why the container ended: OOMKilled, Error, or Completed for exit code 0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub crash_reason: Option<String>,
 

@@ -91,16 +91,20 @@ impl LeaderElector {
         self
     }
 
-    /// Lets a standby take over as soon as this process is known to have crashed, without waiting for the TTL. Turn it on only if your
-    /// work ends with this process. It has no effect together with [`min_hold`](Self::min_hold). Default: off.
+    /// Sets whether a crash may free the lock before its TTL ends. It has no effect together with [`min_hold`](Self::min_hold).
     ///
-    /// On Kubernetes, the leader writes a line to its container's termination log, and the operator releases the lock when the Pod's
-    /// status shows that line. [Set up the
-    /// operator](https://github.com/leasewarden/leasewarden/blob/main/docs/crash-takeover.md) for that.
-    /// SQLite uses a file lock. With other stores, or if anything is missing, the lock expires after its TTL.
+    /// | setting | after a crash |
+    /// |---|---|
+    /// | not called | In a Pod, the restarted container releases the lock, on any store. Elsewhere, the lock expires. |
+    /// | `true` | In addition, [the operator] releases a Lease as soon as the container has ended, and a standby frees a lock in a file. |
+    /// | `false` | The lock always expires. Choose this if your work goes on for a while outside its container. |
+    ///
+    /// Pass `true` only if your work ends with this process.
+    ///
+    /// [the operator]: https://github.com/leasewarden/leasewarden/blob/main/docs/crash-takeover.md
     #[must_use]
     pub fn crash_takeover(mut self, enabled: bool) -> Self {
-        self.settings.crash_takeover = enabled;
+        self.settings.crash_takeover = Some(enabled);
         self
     }
 

@@ -6,6 +6,7 @@
 mod hold;
 mod release;
 mod renewal;
+mod restart;
 mod standby;
 
 use std::{
@@ -107,6 +108,7 @@ impl Instance {
     /// Acquires, renews and releases the lock. If the lock has expired before it was extended to its minimum hold, returns the hold for a
     /// retry.
     async fn run(&self, elected: oneshot::Sender<Answer>) -> Option<Hold> {
+        let _listed = self.list_for_successor();
         let seat = self
             .shared
             .replica
@@ -275,7 +277,7 @@ impl Instance {
         LockRequest {
             grace_period: self.settings.grace_period,
             // A minimum hold must outlast the process, so the exit of the process must not free the lock.
-            crash_takeover: self.settings.crash_takeover && self.settings.min_hold.is_zero(),
+            crash_takeover: self.settings.crash_takeover == Some(true) && self.settings.min_hold.is_zero(),
             report: self.call.reports.then_some(report),
             ..LockRequest::new(operation, &self.stream, &self.id, self.settings.ttl)
         }

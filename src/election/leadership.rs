@@ -17,6 +17,7 @@ use tokio::{
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use super::{
+    exit,
     stop::{Stop, StopReason},
     validity::{LeadershipLost, LeadershipState},
     work::Work,
@@ -322,7 +323,7 @@ impl Leadership {
     }
 
     /// Releases the lock, so that another process can lead at once. Call it before your program exits. A drop only begins the
-    /// release, and the process may exit before it is done.
+    /// release, and an exit of the process waits at most a second for that.
     ///
     /// This asks the other clones to [stop](Self::stop_requested), waits until they are dropped, and then releases the lock. If the API
     /// server does not answer, it gives up after a TTL, when the lock has expired anyway.
@@ -361,6 +362,7 @@ impl Drop for Leadership {
 impl Drop for Shared {
     fn drop(&mut self) {
         self.stop.signal.cancel();
+        exit::wait_for(&self.released);
     }
 }
 

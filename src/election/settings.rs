@@ -12,7 +12,8 @@ pub(crate) struct Settings {
     pub(super) ttl: Ttl,
     pub(super) min_hold: Duration,
     pub(super) grace_period: Duration,
-    pub(super) crash_takeover: bool,
+    /// Unless this is false, a restarted container frees its lock. True also asks the store, in each `LockRequest`.
+    pub(super) crash_takeover: Option<bool>,
     pub(super) watchdog: Option<Duration>,
     /// `None` stands for the TTL.
     pub(super) drain_timeout: Option<Duration>,
@@ -27,7 +28,7 @@ impl Settings {
             ttl: Ttl::DEFAULT,
             min_hold: Duration::ZERO,
             grace_period: Duration::ZERO,
-            crash_takeover: false,
+            crash_takeover: None,
             watchdog: None,
             drain_timeout: None,
             listener: Listener::default(),

@@ -16,9 +16,12 @@ use sha2::{Digest, Sha256};
 use tokio::{sync::Mutex, task::spawn_blocking, time::timeout};
 
 use super::protocol::wire::MarkHash;
-use crate::support::{log::emit, telemetry::LEASE};
+use crate::support::{
+    container::{Mounts, TERMINATION_LOG},
+    log::emit,
+    telemetry::LEASE,
+};
 
-const TERMINATION_LOG: &str = "/dev/termination-log";
 const PREFIX: &str = "leasewarden-ended:";
 const DIGITS: usize = 32;
 /// The most bytes of a termination log that the kubelet copies into the Pod's status.
@@ -29,7 +32,8 @@ const DISK_LIMIT: Duration = Duration::from_secs(10);
 /// The hash of the first mark in a termination message. The kubelet may put the runtime's own message in front of it.
 pub(crate) fn hash_in(message: &str) -> Option<MarkHash> {
     let mark = message[message.find(PREFIX)?..].get(..PREFIX.len() + DIGITS)?;
-    is_hex(&mark[PREFIX.len()..]).then(|| HEXLOWER.encode(&Sha256::digest(mark)).into())
+    let is_hex = mark[PREFIX.len()..].bytes().all(|byte| byte.is_ascii_hexdigit());
+    is_hex.then(|| HEXLOWER.encode(&Sha256::digest(mark)).into())
 }
 
 /// The hash of this container's mark. `None` if the container cannot be marked. The first failure logs why.
@@ -41,8 +45,7 @@ pub(super) async fn of_this_container() -> Option<MarkHash> {
         let guard = MARKING.lock().await;
         spawn_blocking(move || {
             let _guard = guard;
-            let mountinfo = fs::read("/proc/self/mountinfo").unwrap_or_default();
-            ensure(Path::new(TERMINATION_LOG), &String::from_utf8_lossy(&mountinfo))
+            ensure(Path::new(TERMINATION_LOG), &Mounts::read())
         })
         .await?
     };
@@ -58,8 +61,8 @@ pub(super) async fn of_this_container() -> Option<MarkHash> {
 }
 
 /// Reuses the mark of the termination log, or adds one if the log is empty.
-fn ensure(log: &Path, mountinfo: &str) -> io::Result<MarkHash> {
-    if !is_from_kubelet(mountinfo) {
+fn ensure(log: &Path, mounts: &Mounts) -> io::Result<MarkHash> {
+    if mounts.start().is_none() {
         return Err(io::Error::other(
             "no kubelet has mounted it. Run in a Pod, with the default terminationMessagePath",
         ));
@@ -78,23 +81,6 @@ fn ensure(log: &Path, mountinfo: &str) -> io::Result<MarkHash> {
     File::open(log)?.take(LOG_MAX).read_to_end(&mut message)?;
     hash_in(&String::from_utf8_lossy(&message))
         .ok_or_else(|| io::Error::other("it already has a message of your program"))
-}
-
-/// Whether the log's source is `…/containers/NAME/ID`. Any other file may be shared with other containers, or survive a restart.
-fn is_from_kubelet(mountinfo: &str) -> bool {
-    // The last mount hides earlier ones.
-    let source = mountinfo.lines().rev().find_map(|line| {
-        let mut fields = line.split(' ').skip(3);
-        let root = fields.next()?;
-        let mount_point = fields.next()?;
-        (mount_point == TERMINATION_LOG).then_some(root)
-    });
-    let mut parts = source.unwrap_or_default().rsplit('/');
-    parts.next().is_some_and(is_hex) && parts.nth(1) == Some("containers")
-}
-
-fn is_hex(text: &str) -> bool {
-    text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
 #[cfg(test)]

@@ -149,6 +149,19 @@ pub(crate) struct WorkReport {
     pub(crate) is_minimum_hold: bool,
     /// See [`WorkRecord::hold_until`].
     pub(crate) hold_until: Option<u64>,
+    /// Whether the holder is dead, and the next start of its container sends this in its name.
+    pub(crate) is_after_restart: bool,
+}
+
+impl WorkReport {
+    pub(crate) fn after_restart() -> Self {
+        Self {
+            outcome: Some(Outcome::Failed),
+            problem: Some(Message::new("crashed, and its container has restarted")),
+            is_after_restart: true,
+            ..Self::default()
+        }
+    }
 }
 
 /// A store's record of the work, as JSON. Later versions may add fields, which this one drops.

@@ -2,10 +2,12 @@
 
 pub(crate) mod address;
 pub(crate) mod backoff;
+pub(crate) mod container;
 pub(crate) mod last_logged;
 pub(crate) mod log;
 pub(crate) mod mutex;
 pub(crate) mod probe_server;
+pub(crate) mod process_lock;
 pub(crate) mod request_log;
 pub(crate) mod retry_after;
 pub(crate) mod runtime;

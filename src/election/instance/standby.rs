@@ -254,11 +254,20 @@ impl Instance {
             watchdog: self.settings.watchdog,
             ..WorkReport::default()
         };
-        let request = LockRequest {
-            may_wait,
-            ..self.request(Operation::Acquire, report)
+        let ask = || {
+            let request = LockRequest {
+                may_wait,
+                ..self.request(Operation::Acquire, report.clone())
+            };
+            send(&*self.settings.locks, request)
         };
-        granted(send(&*self.settings.locks, request).await)
+        let mut answer = ask().await;
+        if let Err(LockError::Held { holder, .. }) = &answer
+            && self.release_predecessor(holder).await?
+        {
+            answer = ask().await;
+        }
+        granted(answer)
     }
 
     /// Logs why a standby does not lead: once for each holder, and every 30 s for a problem that lasts.

@@ -23,7 +23,11 @@ fn only_the_file_that_the_kubelet_made_for_this_start_gets_a_mark() {
         (String::new(), false),
     ] {
         let log = tempfile::NamedTempFile::new().unwrap();
-        assert_eq!(ensure(log.path(), &mountinfo).is_ok(), is_used, "{mountinfo}");
+        assert_eq!(
+            ensure(log.path(), &Mounts(mountinfo.clone())).is_ok(),
+            is_used,
+            "{mountinfo}"
+        );
         assert_eq!(fs::read(&log).unwrap().is_empty(), !is_used, "{mountinfo}");
     }
 }
@@ -31,7 +35,7 @@ fn only_the_file_that_the_kubelet_made_for_this_start_gets_a_mark() {
 #[test]
 fn a_mark_is_reused_while_it_is_there_and_another_message_stays_as_it_is() {
     let log = tempfile::NamedTempFile::new().unwrap();
-    let ensure = || ensure(log.path(), &mount(KUBELET));
+    let ensure = || ensure(log.path(), &Mounts(mount(KUBELET)));
     let first = ensure().unwrap();
     assert_eq!(ensure().unwrap(), first);
     assert_eq!(fs::read_to_string(&log).unwrap().lines().count(), 1);
@@ -47,7 +51,7 @@ fn a_missing_or_unwritable_log_gives_no_hash() {
     let folder = tempfile::tempdir().unwrap();
     let missing = folder.path().join("missing");
     for log in [&missing, folder.path(), Path::new("/dev/full")] {
-        ensure(log, &mount(KUBELET)).unwrap_err();
+        ensure(log, &Mounts(mount(KUBELET))).unwrap_err();
     }
     assert!(!missing.exists());
 }

@@ -130,7 +130,7 @@ pub(crate) struct Term {
     /// Identifies the holder's container for crash takeover. This is part of `term`, so that it never seems to belong to the next holder.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) container: Option<MarkHash>,
-    /// Why the holder's container ended, if the operator released the lock.
+    /// Why the holder's container ended, if the operator released the lock. `Restarted` if the container itself did.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) crash: Option<Box<str>>,
     /// The record of the leader's work.

@@ -19,7 +19,7 @@ use crate::{
 /// The first line is the current leader, if there is one. ENDED is one of these:
 ///
 ///   Released    the leader released the lock, or its minimum hold ran out
-///   Crashed     the operator released it after a crash, as in Crashed(OOMKilled)
+///   Crashed     it was released after a crash, as in Crashed(Restarted) or Crashed(OOMKilled)
 ///   Expired     the leader crashed, or could not renew the lock in time
 ///   TakenOver   another replica took the lock before it had expired
 ///   Wiped       somebody removed the leader from the Lease

@@ -141,11 +141,12 @@ pub(crate) struct Args {
     #[arg(long, value_name = "DURATION", value_parser = duration, default_value = "0s")]
     pub(crate) min_hold: Duration,
 
-    /// Let a standby take over as soon as this replica has crashed, without waiting for the TTL. Use it only if all work ends with the
-    /// command. If this process dies, the command is killed at once. Works with --store local, and in a Pod if crash takeover is
-    /// enabled in its namespace. Has no effect with --min-hold.
-    #[arg(long, env = "LEASEWARDEN_CRASH_TAKEOVER")]
-    pub(crate) crash_takeover: bool,
+    /// Whether a crash may free the lock before its TTL ends. By default, a restarted container in a Pod releases its lock. With this
+    /// option, the operator releases it as soon as the container has ended, and with --store local, a standby does. Use it only if all
+    /// work ends with the command, which is then killed at once if this process dies. With =false, the lock always expires. Has no
+    /// effect with --min-hold.
+    #[arg(long, env = "LEASEWARDEN_CRASH_TAKEOVER", value_name = "BOOL", require_equals = true, num_args = 0..=1, default_missing_value = "true")]
+    pub(crate) crash_takeover: Option<bool>,
 
     /// Serve /metrics, /healthz and /readyz at this address, such as :8081. By default, they are not served. A standby is ready too,
     /// unless it has lacked a permission since its start.

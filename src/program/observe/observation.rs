@@ -33,7 +33,7 @@ pub(crate) struct Observation {
     pub(crate) ttl: Option<Duration>,
     /// When the store wrote this version.
     pub(crate) written: Option<Timestamp>,
-    /// Why the last leader's container ended, if the operator released the lock for it.
+    /// Why the last leader's container ended, if the operator or the restarted container released the lock for it.
     pub(crate) crash_reason: Option<String>,
     /// The report of the holder of [`term`](Self::term). `None` if it reports nothing, as with other tools.
     pub(crate) work: Option<Box<WorkRecord>>,

@@ -251,7 +251,7 @@ fn held(lease: &ObservedLease, now: Timestamp, overdue_by: Timestamp) -> (Reason
         ),
         Phase::Free(Vacancy::Crashed) => (
             Reason::LeaderCrashed,
-            "Nobody leads. The last leader crashed, and the operator released the lock.",
+            "Nobody leads. The last leader crashed, and its lock was released.",
         ),
         Phase::Free(Vacancy::Released) => (
             Reason::LeaseReleased,

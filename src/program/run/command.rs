@@ -208,7 +208,9 @@ impl Supervisor {
             .arg(format!("--grace-period={}ms", grace_period.as_millis()))
             .args(args.signal_group.then_some("--signal-group"))
             .args(args.can_finish().then_some("--can-finish"))
-            .args((args.crash_takeover && args.min_hold.is_zero()).then_some("--crash-takeover"))
+            .args(
+                (args.crash_takeover == Some(true) && args.min_hold.is_zero()).then_some("--crash-takeover"),
+            )
             .args(args.log.arguments())
             .arg("--")
             .args(&args.command)

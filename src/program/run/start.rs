@@ -110,16 +110,18 @@ async fn lead(
     let mut elector = LeaderElector::new(Arc::clone(&locks))
         .ttl(args.ttl)
         .grace_period(grace_period)
-        .crash_takeover(args.crash_takeover)
         .min_hold(args.min_hold)
         .with_placement();
+    if let Some(enabled) = args.crash_takeover {
+        elector = elector.crash_takeover(enabled);
+    }
     if let Some(watchdog) = args.watchdog {
         elector = elector.watchdog(watchdog)?;
     }
     if args.spread {
         elector.spread(true);
     }
-    if args.crash_takeover && !args.min_hold.is_zero() {
+    if args.crash_takeover == Some(true) && !args.min_hold.is_zero() {
         emit(|| {
             tracing::warn!(
                 target: targets::RUN, "--crash-takeover has no effect, because --min-hold keeps the lock after this process has ended"

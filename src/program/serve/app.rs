@@ -49,7 +49,8 @@ pub(super) struct App {
 
 impl App {
     pub(super) fn new(locks: Arc<dyn LockService>, is_local: bool) -> Self {
-        let elector = LeaderElector::new(locks.clone());
+        // The clients work in other containers, which a crash of this one does not end.
+        let elector = LeaderElector::new(locks.clone()).crash_takeover(false);
         Self {
             elector: elector.clone().with_placement(),
             late_elector: elector.with_placement(),

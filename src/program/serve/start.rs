@@ -76,7 +76,7 @@ async fn serve(args: Args) -> Result<(), Box<dyn Error>> {
         labels.stop().await;
     }
     control.graceful_shutdown(Some(STEP_TIMEOUT));
-    serving.await?;
+    let served = serving.await;
     if !has_released {
         tracing::warn!(
             target: targets::SERVE, "stopping, although some clients have not released their locks. Other instances can take over when these locks expire"
@@ -84,6 +84,7 @@ async fn serve(args: Args) -> Result<(), Box<dyn Error>> {
         // Exit without returning. A return would drop the leaderships, and so release the locks while the clients may still work.
         std::process::exit(0);
     }
+    served?;
     tracing::info!(target: targets::SERVE, "stopped");
     Ok(())
 }

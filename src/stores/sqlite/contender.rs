@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use super::{
     holders::Holders,
-    process_lock::{ProcessLock, remove_ended},
+    process_file::{ProcessFile, remove_ended},
     table::{Record, Table},
 };
 use crate::{
@@ -23,7 +23,7 @@ pub(crate) struct Contender {
     /// A random id of this process.
     id: String,
     /// The id of this lock is written instead of `id` into the records that may be taken over after a crash.
-    process_lock: Option<ProcessLock>,
+    process_file: Option<ProcessFile>,
     pub(super) holders: Holders,
     next_clean_up: Instant,
 }
@@ -32,7 +32,7 @@ impl Contender {
     pub(super) fn new() -> Self {
         Self {
             id: uuid::Uuid::new_v4().simple().to_string(),
-            process_lock: None,
+            process_file: None,
             holders: Holders::default(),
             next_clean_up: Instant::now(),
         }
@@ -57,10 +57,10 @@ impl Contender {
             self.next_clean_up = Instant::now() + CLEAN_UP_INTERVAL;
             table.delete_expired()?;
         }
-        if request.crash_takeover && self.process_lock.is_none() {
+        if request.crash_takeover && self.process_file.is_none() {
             self.lock_process(table);
         }
-        let process = match &self.process_lock {
+        let process = match &self.process_file {
             Some(lock) if request.crash_takeover => &lock.id,
             _ => &self.id,
         };
@@ -87,16 +87,16 @@ impl Contender {
     fn wrote(&self, record: &Record) -> bool {
         record.process == self.id
             || self
-                .process_lock
+                .process_file
                 .as_ref()
                 .is_some_and(|lock| record.process == lock.id)
     }
 
-    /// Creates our [`ProcessLock`]. Call this in a transaction, so that no other process removes the new file before it is locked.
+    /// Creates our [`ProcessFile`]. Call this in a transaction, so that no other process removes the new file before it is locked.
     fn lock_process(&mut self, table: &Table<'_>) {
         remove_ended(table.file, |process| table.has_lock_of(process).unwrap_or(true));
-        match ProcessLock::create(table.file) {
-            Ok(lock) => self.process_lock = Some(lock),
+        match ProcessFile::create(table.file) {
+            Ok(lock) => self.process_file = Some(lock),
             Err(error) => emit(move || {
                 tracing::warn!(target: LOCK, %error, "cannot lock a new file beside the lock file, so a takeover after a crash waits for the TTL");
             }),

@@ -6,7 +6,7 @@ mod contender;
 pub(crate) mod file;
 mod holders;
 mod notes;
-mod process_lock;
+mod process_file;
 mod queue;
 mod service;
 pub(crate) mod table;

@@ -6,7 +6,7 @@ use std::{collections::HashMap, path::Path, time::SystemTime};
 
 use rusqlite::{Connection, OptionalExtension, Result, Statement, ToSql};
 
-use super::process_lock::has_ended;
+use super::process_file::has_ended;
 use crate::{
     lock::{
         Clock, FencingToken, Grant, LockError, LockRequest, LockState, Moment, StreamName, SystemClock,

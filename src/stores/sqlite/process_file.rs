@@ -1,56 +1,43 @@
 //! Proves that a holder has ended, for a takeover before its TTL ends.
 //!
-//! The holder takes `flock` on an empty file of its own, beside the lock file. Its children inherit the descriptor, so the kernel frees
-//! the file only when the last of them has ended. A missing or replaced file proves nothing.
+//! The holder has a [`ProcessLock`] beside the lock file. A missing or replaced file proves nothing.
 
 use std::{
-    fs::{self, File},
-    io,
+    fs, io,
     path::{Path, PathBuf},
 };
 
 use uuid::Uuid;
 
 use super::file::folder;
+use crate::support::process_lock::{ProcessLock, open_ended};
 
-pub(super) struct ProcessLock {
+pub(super) struct ProcessFile {
     /// `UUID:INODE` of the file, for the column `process`. Every version replaces that column when it takes a lock.
     pub(super) id: String,
-    path: PathBuf,
-    _locked: File,
+    _lock: ProcessLock,
 }
 
-impl ProcessLock {
+impl ProcessFile {
     pub(super) fn create(lock_file: &Path) -> io::Result<Self> {
         let uuid = Uuid::new_v4();
         let path = path(lock_file, uuid);
-        let file = inheritable(&File::create_new(&path)?)?;
-        file.try_lock()?;
+        let lock = ProcessLock::create(path.clone())?;
         Ok(Self {
             id: id(uuid, &path).ok_or(io::ErrorKind::NotFound)?,
-            path,
-            _locked: file,
+            _lock: lock,
         })
     }
 }
 
-impl Drop for ProcessLock {
-    /// Deletes the file before it is unlocked. This process is still running, and an unlocked file would tell others that it has ended.
-    fn drop(&mut self) {
-        let _ = fs::remove_file(&self.path);
-    }
-}
-
-/// Whether `process` is the id of a [`ProcessLock`] whose processes have all ended.
+/// Whether `process` is the id of a [`ProcessFile`] whose processes have all ended.
 pub(super) fn has_ended(lock_file: &Path, process: &str) -> bool {
     let Some(Ok(uuid)) = process.split_once(':').map(|(uuid, _)| Uuid::try_parse(uuid)) else {
         return false;
     };
     let path = path(lock_file, uuid);
-    // No other file can get the inode while the holder has it open.
-    let is_original = || id(uuid, &path).is_some_and(|id| id == process);
-    // Check the file before opening it, because a named pipe would block. Check again afterwards, because it may have been replaced.
-    is_original() && File::open(&path).is_ok_and(|file| file.try_lock_shared().is_ok() && is_original())
+    // No other file can get the inode while the holder has it open. Compare it last, because the file may be replaced meanwhile.
+    open_ended(&path).is_some_and(|_file| id(uuid, &path).is_some_and(|id| id == process))
 }
 
 /// Deletes the files of the processes that have ended, unless their id `is_needed`.
@@ -80,20 +67,7 @@ fn id(uuid: Uuid, path: &Path) -> Option<String> {
         .then(|| format!("{}:{}", uuid.simple(), file.ino()))
 }
 
-#[cfg(unix)]
-fn inheritable(file: &File) -> io::Result<File> {
-    // Use a descriptor from 10 up, because shell scripts overwrite those up to 9, as in `exec 9> FILE`.
-    let copy = rustix::io::fcntl_dupfd_cloexec(file, 10)?;
-    rustix::io::fcntl_setfd(&copy, rustix::io::FdFlags::empty())?;
-    Ok(copy.into())
-}
-
 #[cfg(not(unix))]
 fn id(_: Uuid, _: &Path) -> Option<String> {
     None
-}
-
-#[cfg(not(unix))]
-fn inheritable(_: &File) -> io::Result<File> {
-    Err(io::ErrorKind::Unsupported.into())
 }
