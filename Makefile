@@ -87,7 +87,7 @@ test-long: ## Test faults, clients and the previous release, as CI does
 	@hack/test.sh long $(ARGS)
 
 # Go takes minutes to build kube-router, so only `e2e-release` tests the network and admission policies of strict platforms.
-e2e: E2E = $(if $(filter bench_crash,$(SUITE)),PROGRAMS=clientgo-elector) hack/e2e.sh --skip policy::
+e2e: E2E = hack/e2e.sh --skip policy::
 e2e-release: E2E = $(REVISION) OPTIMIZED=1 PROGRAMS=kube-router hack/e2e.sh
 e2e: ## Test the chart and the image on a real node; needs root
 e2e e2e-release:

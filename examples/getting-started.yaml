@@ -18,7 +18,7 @@ spec:
           image: ghcr.io/leasewarden/leasewarden:0.1.7
           # Everything after `--` runs only while this replica leads the stream `orders`. Put your own program there. This image contains
           # only leasewarden, so the example runs a command that prints who leads.
-          args: [run, orders, --crash-takeover, --ttl=2m, --, /usr/local/bin/leasewarden, status, orders, --watch]
+          args: [run, orders, --, /usr/local/bin/leasewarden, status, orders, --watch]
           env:
             - {name: LEASEWARDEN_METRICS_BIND_ADDRESS, value: ":8081"}
           # A Pod without the permission to lead never becomes ready, which stops its rollout. Standbys are ready.

@@ -181,6 +181,12 @@ cmp "$work/images/leasewarden.tar" "$work/again.tar" || die "two images of the s
 [[ $(readelf --program-headers "$work/bin/leasewarden") != *INTERP* ]] || die "the program is not static"
 hack/image.sh "$work/images/coordinator.tar" leasewarden.local/coordinator:1 "$BIN/examples/coordinator"
 hack/image.sh "$work/images/shipping.tar" docker.io/library/shipping:1 "$BIN/examples/shipping"
+hack/image.sh "$work/images/embed.tar" leasewarden.local/embed:1 "$BIN/examples/embed"
+if [ "$suite" = bench_crash ]; then
+    install -D -t "$work/rivals/usr/local/bin" "$BIN/examples/short_locks" "$("$BIN/controlplane" path clientgo-elector)" \
+        "$(hack/rivals.sh)/kube-lease-manager-elector"
+    LEASEWARDEN_IMAGE_FILES=$work/rivals hack/image.sh "$work/images/rivals.tar" leasewarden.local/rivals:1 "$(type -P sh)"
+fi
 hack/guide-images.sh "$work/images" "$work/bin/leasewarden" "$BIN/examples/order_server" "$BIN/examples/follower"
 hack/image.sh "$work/images/pause.tar" leasewarden.local/pause:1 "$work/bin/pause"
 

@@ -20,6 +20,7 @@ mod controller;
 mod election;
 #[cfg(feature = "cli")]
 mod environment;
+mod exit;
 mod giving_up;
 mod kubectl_edits;
 mod leader_service;

@@ -38,6 +38,7 @@ mod long {
     mod jobs;
     mod mongodb_in_production;
     mod moving;
+    mod restarts;
 }
 
 use leasewarden::{InstanceId, StreamName, Ttl};

@@ -266,7 +266,7 @@ spec:
                   description: A leadership that is over.
                   properties:
                     crashReason:
-                      description: "Set if the leader crashed, and the operator released the lock for it. It says why the container ended: OOMKilled, Error, or Completed for exit code 0."
+                      description: "Set if the leader crashed, and its lock was released for it. Restarted: its container did that after a restart. Otherwise the operator did, and this says why the container ended: OOMKilled, Error, or Completed for exit code 0."
                       nullable: true
                       type: string
                     ended:

@@ -28,7 +28,7 @@ async fn main() -> Result<()> {
     // A Pod that cannot read changes never becomes ready, so a rollout keeps the old Pods.
     shop.collection::<Document>("orders").watch().await?;
 
-    let elector = LeaderElector::new(LeaseLockService::connect().await?).crash_takeover(true);
+    let elector = LeaderElector::new(LeaseLockService::connect().await?);
     let coordinator = LeaderElectionCoordinator::new(elector.watchdog(Duration::from_secs(60))?);
     let work = move |leadership| follow(shop.clone(), leadership);
     coordinator.register_fallible("shipping", DeploymentMode::SingleLeader, work)?;

@@ -31,7 +31,7 @@ use tracing_subscriber::fmt;
 async fn main() -> Result<()> {
     let filter = env::var("RUST_LOG").unwrap_or("info".into());
     fmt().with_env_filter(filter).with_ansi(false).init();
-    let elector = LeaderElector::new(LeaseLockService::connect().await?).crash_takeover(true);
+    let elector = LeaderElector::new(LeaseLockService::connect().await?);
     let coordinator = LeaderElectionCoordinator::new(elector.watchdog(Duration::from_secs(10))?);
     coordinator.register_fallible("shipping", DeploymentMode::SingleLeader, work)?;
     coordinator.serve_probes(":8081")?;

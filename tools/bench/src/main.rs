@@ -56,7 +56,7 @@ enum Command {
     Operator(operator::Options),
     /// Each store: locks per second, many streams, and the memory of `status`
     Stores(stores::Options),
-    /// Crash takeover on a real node, beside client-go. Needs root
+    /// Crashes on a real node, beside client-go and kube-lease-manager. Needs root
     ///
     /// Two environment variables set the size. The defaults are `TTLS='15 300'` and `KILLS=15`.
     Crash,

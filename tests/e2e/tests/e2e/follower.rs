@@ -52,9 +52,6 @@ impl Reader {
         let mut commands = commands
             .replace("--namespace default", "")
             .replace("deployment NAME", "deployment shipping")
-            .replace("leasewarden-system", "follower-operator")
-            .replace("leasewarden-opt-in.", "follower-leasewarden-opt-in.")
-            .replace(":leasewarden", ":follower-leasewarden")
             // The container ends at once, and may take the shell with it.
             .replace("shipping)'", "shipping)' || true")
             // The tag 1 is the program of the other guide.
@@ -154,10 +151,9 @@ fn the_guide_leads_to_three_followers_that_lose_no_event() {
 
     reader.follow(GUIDE, "3. Connect MongoDB", 0);
     reader.follow(GUIDE, "4. Deploy it", 0);
-    reader.follow(GUIDE, "4. Deploy it", 1);
     assert_eq!(pods().len(), 3);
     reader.logs("had no checkpoint");
-    reader.follow(GUIDE, "4. Deploy it", 2);
+    reader.follow(GUIDE, "4. Deploy it", 1);
     reader.logs("shipped order 1\n");
     let writer = reader.runtime.spawn(write_steadily(reader.shop()));
     let wide = eventually("the status has the lag", || {

@@ -1,12 +1,15 @@
 //! Runs the commands of `docs/getting-started.md` one after the other, as a reader does.
 
-use std::{path::Path, process::Command};
+use std::path::Path;
 
 use leasewarden_controlplane::locate;
 use leasewarden_e2e::eventually;
 use leasewarden_harness::command;
 
-use crate::support::{forget_crd, living, node, pod_of};
+use crate::{
+    replicas::exhaust_memory,
+    support::{forget_crd, living, node, pod_of},
+};
 
 /// Runs what the page shows below a heading, and returns what it prints. The chart is always the one of this checkout.
 fn run(page: &str, heading: &str) -> String {
@@ -50,23 +53,28 @@ impl Drop for CleanUp<'_> {
         } else {
             run(self.0, "9. Clean up");
         }
-        // The README's test uses the same stream.
-        let _ = node().kubectl(&["delete", "lease", "orders", "--namespace", "default"]);
+        let _ = node().kubectl(&[
+            "delete",
+            "rolebinding",
+            "leasewarden-opt-in",
+            "--namespace",
+            "default",
+        ]);
     }
 }
 
-/// Uses up the memory of this process's container, until the kernel kills the process.
-fn exhaust_memory(process: u32) {
-    let groups = std::fs::read_to_string(format!("/proc/{process}/cgroup")).unwrap();
-    let v1 = groups
-        .lines()
-        .find_map(|line| Some(format!("/memory{}", line.split_once(":memory:")?.1)));
-    let group = v1.unwrap_or_else(|| groups.trim().trim_start_matches("0::").to_owned());
-    // With cgroup v1, the kernel kills only one process of the container.
-    std::fs::write(format!("/proc/{process}/oom_score_adj"), "1000").unwrap();
-    let script =
-        r#"echo $$ > "/sys/fs/cgroup$0/cgroup.procs" && exec dd if=/dev/zero of=/dev/null bs=256M count=1"#;
-    Command::new("sh").args(["-c", script, &group]).status().unwrap();
+/// Kills the leader for its memory, and waits until the history has this reason. Returns what `kubectl describe` shows then.
+fn crash(page: &str, leader: &str, reason: &str) -> String {
+    exhaust_memory(node().wait_for_process("default", &pod_of(leader)));
+    eventually("the history says why", || {
+        let described = run(page, "5. See what happened");
+        let says = |line: &str| line.contains("Crash Reason:") && line.contains(reason);
+        if described.lines().any(says) {
+            Ok(described)
+        } else {
+            Err(described)
+        }
+    })
 }
 
 #[test]
@@ -111,17 +119,28 @@ fn the_commands_of_the_tutorial_show_a_takeover() {
         "{described}"
     );
 
-    exhaust_memory(node().wait_for_process("default", &pod_of(&second)));
+    crash(&page, &second, "Restarted");
     // On a busy node, the restarted container may be quicker than the other Pod.
     leader(&second);
-    eventually("the history and an Event say why", || {
+
+    let guide =
+        include_str!("../../../../docs/crash-takeover.md").replace("--namespace shop", "--namespace default");
+    run(&guide, "1. Enable it in your namespace");
+    run(&guide, "2. Enable it in your program");
+    shell("kubectl wait csleaders/orders --for=condition=CrashTakeover --timeout=3m");
+    let marked = eventually("a new Pod leads", || {
+        let (holder, pods) = (
+            leader(""),
+            node().json(&["get", "pods", "--namespace", "default"]).ok()?,
+        );
+        living(&pods).contains(&pod_of(&holder)).then_some(holder)
+    });
+    let described = crash(&page, &marked, "OOMKilled");
+    assert_eq!(described.matches("Crash Reason:").count(), 2, "{described}");
+    eventually("an Event says why", || {
         let described = run(&page, "5. See what happened");
-        let says = |what| {
-            described
-                .lines()
-                .any(|line| line.contains(what) && line.contains("OOMKilled"))
-        };
-        (says("Crash Reason:") && says("LeaderCrashed")).then_some(())
+        let says = |line: &str| line.contains("LeaderCrashed") && line.contains("OOMKilled");
+        described.lines().any(says)
     });
 
     run(&page, "6. Roll out a broken version");

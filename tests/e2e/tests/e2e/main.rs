@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod holders;
+mod replicas;
 mod second;
 mod support;
 
@@ -19,6 +20,7 @@ mod policy;
 mod programs;
 mod readme;
 mod replacing;
+mod restarts;
 mod rollouts;
 mod shipping;
 mod spreading;

@@ -30,11 +30,7 @@ struct Workers;
 impl Drop for Workers {
     fn drop(&mut self) {
         let delete = "kubectl delete --cascade=foreground --filename examples/getting-started.yaml";
-        let _ = std::panic::catch_unwind(|| {
-            shell(&format!(
-                "{delete}; kubectl delete lease/orders rolebinding/leasewarden-opt-in"
-            ))
-        });
+        let _ = std::panic::catch_unwind(|| shell(&format!("{delete}; kubectl delete lease/orders")));
     }
 }
 
@@ -74,7 +70,6 @@ fn each_row_has_a_holder_and_an_expiry_and_takeovers_are_recorded() {
     };
     shell(&command("helm install "));
     let _workers = Workers;
-    shell(&command("kubectl create rolebinding "));
     shell(&command("kubectl apply "));
     let lease = |name| node().json(&["get", "lease", "-n", "kube-system", name]).unwrap();
     let holder = |name| lease(name)["spec"]["holderIdentity"].as_str().unwrap().to_owned();

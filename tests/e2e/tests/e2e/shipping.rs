@@ -18,12 +18,15 @@ const NAME: &str = "shipping";
 
 /// Runs the commands below a heading of the guide.
 fn follow(heading: &str) -> String {
-    let page = include_str!("../../../../docs/rust-kubernetes.md");
+    follow_page(include_str!("../../../../docs/rust-kubernetes.md"), heading)
+}
+
+fn follow_page(page: &str, heading: &str) -> String {
     let (_, section) = page.split_once(heading).unwrap();
     let commands = section.split("```").nth(1).unwrap().strip_prefix("sh").unwrap();
     // The release has other names than in the guide, because the README's test may still be removing those.
     let commands = commands
-        .replace("--namespace default", "")
+        .replace("--namespace shop", "")
         .replace("leasewarden-system", "shipping-operator")
         .replace("leasewarden-opt-in.", "shipping-leasewarden-opt-in.")
         .replace(":leasewarden", ":shipping-leasewarden");
@@ -64,23 +67,20 @@ fn the_guide_leads_to_three_pods_that_survive_its_faults() {
     let (home, namespace) = (Namespace::new("shipping-operator"), Namespace::new(NAME));
     namespace.add_admin("kim");
     let release = Release::install(NAME, &home, &["replicaCount=1"]);
-    follow("3. Enable crash takeover");
-    keep("shipping.txt", &follow("4. Deploy it"));
+    keep("shipping.txt", &follow("3. Deploy it"));
     assert_eq!(pods(&namespace).len(), 3);
 
     a_rolling_update_hands_over(&namespace);
-    namespace.kubectl(&["wait", "csleaders/shipping", "--for=condition=CrashTakeover"]);
-    a_killed_leader_is_replaced(&namespace);
     let standstill = Standstill::watch();
     let crashed = break_leader(&namespace, "allocate");
-    // On a machine that stands still, the example's TTL can run out before the kubelet reports the crash.
+    // On a machine that stands still, the example's TTL can run out before the kubelet restarts the container.
     assert!(
-        crashed["crashReason"].is_string()
-            || (crashed["ended"] == "Expired"
-                && standstill.excuses("the lock expired before the crash was reported")),
+        crashed["crashReason"] == "Restarted"
+            || (crashed["ended"] == "Expired" && standstill.excuses("the lock expired before the restart")),
         "{crashed}"
     );
     keep("shipping-crash.json", &crashed.to_string());
+    a_killed_leader_is_replaced(&namespace);
     let stalled = break_leader(&namespace, "block");
     assert_eq!(stalled["outcome"], "Stalled", "{stalled}");
     eventually("the probe has had an answer, and not a timeout", || {
@@ -89,22 +89,28 @@ fn the_guide_leads_to_three_pods_that_survive_its_faults() {
             .contains("Liveness probe failed: HTTP probe failed with statuscode: 503")
     });
     its_object_pauses_it(&namespace);
-    no_pod_is_killed_when_all_is_deleted(&namespace);
+    follow("5. Clean up");
     eventually("the stream is idle", || {
         let row = as_reader("kubectl get csleaders shipping --output wide");
         row.contains(" Idle ").then_some(()).ok_or(row)
     });
+    follow("3. Deploy it");
+    working_leader_but(&namespace, &[]);
+    no_pod_is_killed_when_all_is_deleted(&namespace);
     a_deleted_namespace_leaves_nothing_behind(&release);
 }
 
 fn its_object_pauses_it(namespace: &Namespace) {
+    follow_page(
+        include_str!("../../../../docs/crash-takeover.md"),
+        "1. Enable it in your namespace",
+    );
     as_reader(
         r#"kubectl patch csleaders shipping --type merge --patch '{"spec": {"paused": {"reason": "stocktaking"}}}'
         kubectl wait csleaders/shipping --for=jsonpath='{.status.holderIdentity}=paused: stocktaking (spec.paused)' --timeout=2m
         kubectl delete csleaders shipping"#,
     );
     working_leader_but(namespace, &["paused: stocktaking (spec.paused)"]);
-    namespace.kubectl(&["wait", "csleaders/shipping", "--for=condition=CrashTakeover"]);
 }
 
 fn a_deleted_namespace_leaves_nothing_behind(release: &Release<'_>) {
@@ -131,7 +137,7 @@ fn a_deleted_namespace_leaves_nothing_behind(release: &Release<'_>) {
 
 fn a_rolling_update_hands_over(namespace: &Namespace) {
     working_leader_but(namespace, &[]);
-    follow("5. Roll out an update");
+    follow("4. Roll out an update");
     let status = eventually("a new Pod leads", || {
         let status = namespace.status(NAME);
         let pod = pod_of(status["holderIdentity"].as_str()?);
@@ -143,6 +149,7 @@ fn a_rolling_update_hands_over(namespace: &Namespace) {
 fn a_killed_leader_is_replaced(namespace: &Namespace) {
     let leader = working_leader_but(namespace, &[]);
     let process = node().wait_for_process(NAME, &pod_of(&leader));
+    let restarts = container(namespace, &pod_of(&leader))["restartCount"].as_i64();
     let began = Instant::now();
     signal("-KILL", process);
     namespace.leader_but(NAME, &[&leader]);
@@ -150,10 +157,9 @@ fn a_killed_leader_is_replaced(namespace: &Namespace) {
         "the status showed the next leader {:.1?} after the kill",
         began.elapsed()
     );
-    as_reader("kubectl wait csleaders/shipping --for=condition=CrashTakeover");
     eventually("the container is back", || {
         let container = container(namespace, &pod_of(&leader));
-        (container["restartCount"] == 1 && container["ready"] == true)
+        (container["restartCount"].as_i64() > restarts && container["ready"] == true)
             .then_some(())
             .ok_or(container)
     });
@@ -199,7 +205,7 @@ fn no_pod_is_killed_when_all_is_deleted(namespace: &Namespace) {
     };
     all_show("");
     let began = Instant::now();
-    follow("6. Clean up");
+    as_reader("kubectl delete --filename examples/shipping/deployment.yaml --cascade=foreground");
     println!("the example was deleted after {:.1?}", began.elapsed());
     all_show("0");
 }

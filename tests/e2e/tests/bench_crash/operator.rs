@@ -1,14 +1,6 @@
-//! `make bench ARGS=crash`: the time from SIGKILL of a leader until the next one works, beside client-go.
+//! The time from SIGKILL of a leader until the next one works, if the operator releases the lock. client-go runs beside it.
 //!
 //! Each kill has a stream of its own, so that all wait for their TTLs at the same time.
-
-#![allow(clippy::unwrap_used)]
-
-#[path = "e2e/holders.rs"]
-mod holders;
-#[allow(dead_code, reason = "the tests use the rest")]
-#[path = "e2e/support.rs"]
-mod support;
 
 use std::{
     process::Command,
@@ -16,9 +8,13 @@ use std::{
     time::{Duration, Instant},
 };
 
-use holders::{Running, install, processes, signal, standby, start_holder};
 use leasewarden_controlplane::locate;
-use support::{Namespace, node};
+
+use crate::{
+    holders::{Running, install, processes, signal, standby, start_holder},
+    setting,
+    support::{Namespace, node},
+};
 
 /// Kills client-go's leaders. Returns their standbys, and when each was killed.
 fn kill_client_go(namespace: &Namespace, ttl: u64, kills: u32) -> Vec<(Running, Instant)> {
@@ -86,7 +82,6 @@ fn kill_ours(namespace: &Namespace, ttl: u64, kills: u32) -> (Duration, Duration
 
 #[test]
 fn measure() {
-    let setting = |name, default: &str| std::env::var(name).unwrap_or_else(|_| default.to_owned());
     let kills: u32 = setting("KILLS", "15").parse().unwrap();
     let ttls: Vec<u64> = setting("TTLS", "15 300")
         .split_whitespace()
