@@ -27,7 +27,8 @@ async fn work_in_a_child(leadership: Leadership, mut command: Command) -> io::Re
     if let Some(token) = leadership.token() {
         command.env("FENCING_TOKEN", token.to_string());
     }
-    let mut child = command.stdin(Stdio::piped()).spawn()?;
+    // If `main` fails, Tokio drops this future, and so releases the lock. The child must not go on then.
+    let mut child = command.stdin(Stdio::piped()).kill_on_drop(true).spawn()?;
     // `leadership` is kept until the child has ended, so the lock is not released before.
     supervise(&leadership, &mut child).await
 }
@@ -195,6 +196,14 @@ mod tests {
         leadership.release().await;
         assert_eq!(watched.releases(), [false]);
         assert!(!child.await.unwrap().unwrap().success());
+    }
+
+    #[tokio::test]
+    async fn a_child_is_killed_when_its_task_is_dropped() {
+        let watched = Watched::new(InMemoryLockService::new());
+        let (_leadership, child) = watched.lead_with("exec sleep 600").await;
+        child.abort();
+        eventually("the child is gone", || !watched.child_runs()).await;
     }
 
     #[tokio::test]

@@ -37,8 +37,8 @@
 //! ```
 //!
 //! `invoices` is the name of a *stream*: work that only one replica may do at a time. Choose any name. Each stream has its own lock
-//! and its own leader. If the leader crashes, another replica takes over within 15 seconds, or within the [TTL](LeaderElector::ttl)
-//! that you set.
+//! and its own leader. If the leader crashes, another replica takes over within the [TTL](LeaderElector::ttl) of 15 seconds. In a Pod,
+//! [the restarted container frees the lock](LeaderElector::crash_takeover) after about a second.
 //!
 //! # The lock
 //!

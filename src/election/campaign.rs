@@ -339,6 +339,10 @@ impl Campaign {
 impl Drop for Campaign {
     fn drop(&mut self) {
         self.end();
+        // The last clone of the leadership is dropped on another thread, and so perhaps only after the exit has begun.
+        if let Some(term) = &self.state.borrow().term {
+            term.leadership.delay_exit();
+        }
     }
 }
 

@@ -377,12 +377,11 @@ impl Registry {
 }
 
 impl Drop for LeaderElectionCoordinator {
-    /// Asks all streams to stop, and does not wait for them. An exit of the process waits at most a second.
+    /// Asks all streams to stop, and does not wait for them.
     fn drop(&mut self) {
         for entry in self.streams().entries.values() {
             if let Some(run) = &entry.run {
                 run.stop.cancel();
-                super::exit::wait_for(&run.stopped);
             }
         }
     }

@@ -93,11 +93,11 @@ impl LeaderElector {
 
     /// Sets whether a crash may free the lock before its TTL ends. It has no effect together with [`min_hold`](Self::min_hold).
     ///
-    /// | setting | after a crash |
+    /// | setting | if the process is killed |
     /// |---|---|
     /// | not called | In a Pod, the restarted container releases the lock, on any store. Elsewhere, the lock expires. |
     /// | `true` | In addition, [the operator] releases a Lease as soon as the container has ended, and a standby frees a lock in a file. |
-    /// | `false` | The lock always expires. Choose this if your work goes on for a while outside its container. |
+    /// | `false` | The lock expires. Choose this if your work goes on for a while outside its container. |
     ///
     /// Pass `true` only if your work ends with this process.
     ///

@@ -18,7 +18,8 @@ use crate::support::mutex::lock;
 
 const LIMIT: Duration = Duration::from_secs(1);
 
-static AWAITED: Mutex<Vec<CancellationToken>> = Mutex::new(Vec::new());
+/// `None` after [`never_wait`].
+static AWAITED: Mutex<Option<Vec<CancellationToken>>> = Mutex::new(Some(Vec::new()));
 /// The process that has installed the handler. A forked child inherits the handler, but not the thread that sends the releases.
 static INSTALLED_BY: OnceLock<u32> = OnceLock::new();
 
@@ -34,12 +35,19 @@ pub(super) fn wait_for(done: &CancellationToken) {
         return;
     }
     install_handler();
-    let mut awaited = lock(&AWAITED);
+    let Some(awaited) = &mut *lock(&AWAITED) else {
+        return;
+    };
     // Prune only instead of growing, because thousands of streams may stop at once.
     if awaited.len() == awaited.capacity() {
         awaited.retain(|done| !done.is_cancelled());
     }
     awaited.push(done.clone());
+}
+
+/// For a program whose work runs in other processes. If it panics, it drops its leaderships although that work goes on.
+pub(crate) fn never_wait() {
+    *lock(&AWAITED) = None;
 }
 
 pub(super) fn install_handler() {
@@ -56,7 +64,12 @@ extern "C" fn at_exit() {
     }
     let began = Instant::now();
     // Poll, because an executor needs thread-local values, which may be gone by now.
-    while !lock(&AWAITED).iter().all(CancellationToken::is_cancelled) && began.elapsed() < LIMIT {
+    while !lock(&AWAITED)
+        .iter()
+        .flatten()
+        .all(CancellationToken::is_cancelled)
+        && began.elapsed() < LIMIT
+    {
         sleep(Duration::from_millis(1));
     }
     remove_unused_file();

@@ -49,7 +49,7 @@ impl LeaderElectionCoordinator {
 impl Leadership {
     /// [Runs](Self::run) `work`, and then [releases](Self::release) the lock, however the work has ended. If it returns an error, the
     /// stream shows as `Failing`, unless the work was asked to stop. Use this for a job or a plain lock. If you instead only drop the
-    /// leadership, a job does not count as finished, and your program may exit before the release.
+    /// leadership, a job does not count as finished, and an exit waits only a second for the release.
     ///
     /// The error may have secrets in it, so the lock says only `returned an error`. To show a cause there, call [`fail`](Self::fail) first.
     ///

@@ -291,6 +291,11 @@ impl Leadership {
         self.0.work.delay_release(self.now());
     }
 
+    /// Lets an exit of the process wait for the release. Dropping the last clone does this too.
+    pub(super) fn delay_exit(&self) {
+        self.0.delay_exit();
+    }
+
     /// Whether the caller is inside [`run`](Self::run) of this leadership.
     pub(super) fn runs_caller(&self) -> bool {
         let is_this = |running: &Self| Arc::ptr_eq(&running.0, &self.0);
@@ -359,10 +364,19 @@ impl Drop for Leadership {
     }
 }
 
+impl Shared {
+    fn delay_exit(&self) {
+        // A lost lock is free soon anyway, and its store is probably down.
+        if self.state.borrow().is_valid(self.locks.clock().now()) {
+            exit::wait_for(&self.released);
+        }
+    }
+}
+
 impl Drop for Shared {
     fn drop(&mut self) {
         self.stop.signal.cancel();
-        exit::wait_for(&self.released);
+        self.delay_exit();
     }
 }
 

@@ -27,7 +27,7 @@ mod control;
 mod coordinator;
 mod elector;
 mod events;
-mod exit;
+pub(crate) mod exit;
 mod fallible;
 mod fencing;
 mod instance;

@@ -55,7 +55,7 @@ pub(super) async fn of_this_container() -> Option<MarkHash> {
         Err(elapsed) => elapsed.into(),
     };
     WARNING.call_once(|| {
-        emit(move || tracing::warn!(target: LEASE, %error, "crash takeover cannot use {TERMINATION_LOG}, so standbys wait for the TTL after a crash"));
+        emit(move || tracing::warn!(target: LEASE, %error, "crash takeover cannot use {TERMINATION_LOG}, so the operator will not release the lock after a crash"));
     });
     None
 }

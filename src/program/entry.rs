@@ -33,6 +33,7 @@ const USAGE: u8 = 2;
 pub fn main() -> ExitCode {
     #[cfg(all(target_os = "linux", target_env = "gnu", target_feature = "crt-static"))]
     super::name_service::use_builtin();
+    crate::election::exit::never_wait();
     let args: Vec<_> = std::env::args_os().collect();
     let program = args.first().and_then(|program| Path::new(program).file_stem());
     let program = program.unwrap_or_default().to_string_lossy().into_owned();

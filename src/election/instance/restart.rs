@@ -42,7 +42,7 @@ impl Instance {
         send(&*self.settings.locks, request).await?;
         let stream = self.stream.clone();
         emit(move || {
-            tracing::info!(target: ELECTION, %stream, "released the lock of {holder}, which crashed before this container restarted");
+            tracing::info!(target: ELECTION, %stream, "{holder} crashed before this container restarted, so its lock is released");
         });
         if !self.call.wait.is_zero() {
             log_wait(

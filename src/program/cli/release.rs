@@ -29,8 +29,8 @@ const LONGEST_CHECK: Duration = Duration::from_secs(3600);
 ///   leasewarden release orders
 ///
 /// You rarely need this. A leader that shuts down releases its lock itself. After a
-/// crash, another replica takes over when the TTL has passed. Use this command if
-/// the TTL is too long to wait.
+/// crash, another replica takes over when the container restarts, or else when the
+/// TTL has passed. Use this command if the TTL is too long to wait.
 ///
 /// This command first watches the lock for up to half of the TTL. If the leader
 /// renews the lock in that time, the command does not release it. To end such a

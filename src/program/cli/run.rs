@@ -20,7 +20,8 @@ use crate::{
 ///   leasewarden run orders -- ./process-orders --queue orders
 ///
 /// When the command ends, another replica takes over at once. If the leader
-/// crashes, that takes 15 seconds by default. The lock is a Lease in your cluster.
+/// crashes, that takes until its container restarts, and at most 15 seconds by
+/// default. The lock is a Lease in your cluster.
 ///
 /// If cron starts a job on several machines, use --no-wait. Otherwise, each machine
 /// runs the job, one after the other:
@@ -84,7 +85,7 @@ pub(crate) struct Args {
     #[arg(last = true, required = true, value_name = "COMMAND")]
     pub(crate) command: Vec<OsString>,
 
-    /// How long the lock stays held after the leader has crashed. With a longer TTL, the leader survives longer outages of the API
+    /// How long the lock can stay held after the leader has crashed. With a longer TTL, the leader survives longer outages of the API
     /// server.
     #[arg(long, env = "LEASEWARDEN_TTL", value_name = "DURATION", value_parser = ttl, default_value = "15s")]
     pub(crate) ttl: Ttl,
@@ -143,7 +144,7 @@ pub(crate) struct Args {
 
     /// Whether a crash may free the lock before its TTL ends. By default, a restarted container in a Pod releases its lock. With this
     /// option, the operator releases it as soon as the container has ended, and with --store local, a standby does. Use it only if all
-    /// work ends with the command, which is then killed at once if this process dies. With =false, the lock always expires. Has no
+    /// work ends with the command, which is then killed at once if this process dies. With =false, the lock of a killed replica expires. Has no
     /// effect with --min-hold.
     #[arg(long, env = "LEASEWARDEN_CRASH_TAKEOVER", value_name = "BOOL", require_equals = true, num_args = 0..=1, default_missing_value = "true")]
     pub(crate) crash_takeover: Option<bool>,

@@ -62,7 +62,7 @@ pub(super) async fn check(streams: &LeaseReader, leases: &[ObservedLease]) -> Ve
         match result {
             Ok(terms) => Fine(format!("crash takeover is in effect for {names}. {terms}")),
             Err(missing) => Hint(format!(
-                "no crash takeover for {names}, so standbys wait for the TTL. {missing}"
+                "the operator does not release {names} after a crash, so standbys wait for a restart of the container, or for the TTL. {missing}"
             )),
         }
     });
@@ -81,7 +81,7 @@ pub(super) fn first_few(names: &[impl Borrow<str>]) -> String {
 fn judge(lease: &ObservedLease, operator: Option<&Condition>) -> Result<String, String> {
     let mut missing = Vec::new();
     if lease.container.is_none() {
-        missing.push("The leader has not asked for it: use `run --crash-takeover` or LeaderElector::crash_takeover in a Pod, without a \
+        missing.push("The leader has not asked for it: use `run --crash-takeover` or crash_takeover(true) in a Pod, without a \
                       minimum hold. If you do, the leader's log has the reason");
     }
     match operator {

@@ -265,7 +265,7 @@ pub(crate) fn condition(
     } else if lease.container.is_none() {
         Condition::new(
             Reason::NotRequested,
-            "No leader has asked for crash takeover.",
+            "No leader has asked the operator for crash takeover.",
             now,
         )
     } else if let Some((selector, pod)) = selector.zip(leaders_pod(lease).filter(is_missing)) {

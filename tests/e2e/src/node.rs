@@ -155,7 +155,9 @@ impl Node {
     /// # Errors
     /// If the command fails.
     pub fn apply(&self, manifest: &Value) -> Result<(), Error> {
-        let file = self.folder.join("manifest.json");
+        let file = self
+            .folder
+            .join(format!("manifest-{:?}.json", std::thread::current().id()));
         fs::write(&file, manifest.to_string()).map_err(io_error(file.display().to_string()))?;
         self.kubectl(&["apply", "--filename", &file.to_string_lossy()])
             .map(drop)

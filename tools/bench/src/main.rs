@@ -58,7 +58,7 @@ enum Command {
     Stores(stores::Options),
     /// Crashes on a real node, beside client-go and kube-lease-manager. Needs root
     ///
-    /// Two environment variables set the size. The defaults are `TTLS='15 300'` and `KILLS=15`.
+    /// Environment variables set the size. The defaults are `SAMPLES=8`, and with the operator, `TTLS='15 300'` and `KILLS=15`.
     Crash,
     /// The second process of the limit
     #[command(hide = true)]

@@ -4,7 +4,6 @@
 
 use std::{
     fs,
-    sync::Barrier,
     thread::{self, sleep},
     time::{Duration, SystemTime},
 };
@@ -132,35 +131,29 @@ impl Library {
     /// The means for each of the faults, which hit the same replicas one after the other.
     fn measure(&self, name: &str, replicas: usize, faults: &[Fault], samples: u32) -> Vec<Times> {
         // Starting and removing Pods keeps the node busy, so no sample does that while another one measures.
-        let barrier = Barrier::new(samples as usize);
-        let sample = |number: u32| {
+        let namespaces = at_once(samples, |number| {
             let namespace = namespace(&format!("{name}-{number}"));
-            let pods: Vec<_> = (0..replicas)
-                .map(|replica| format!("replica-{replica}"))
-                .collect();
-            for pod in &pods {
+            for replica in 0..replicas {
+                let spec = json!({"terminationGracePeriodSeconds": 1});
                 start(
                     &namespace,
-                    pod,
+                    &format!("replica-{replica}"),
                     self.container.clone(),
-                    json!({"terminationGracePeriodSeconds": 1}),
+                    spec,
                 );
             }
             namespace.kubectl(&["wait", "pods", "--all", "--for=condition=Ready", "--timeout=3m"]);
-            let mut leader = self.next_worker(&namespace, SystemTime::UNIX_EPOCH);
-            barrier.wait();
+            namespace
+        });
+        let all = at_once(samples, |number| {
+            let namespace = &namespaces[number as usize];
+            let mut leader = self.next_worker(namespace, SystemTime::UNIX_EPOCH);
             let phase = PERIOD * (2 * number + 1) / (2 * samples);
-            let crash = |&fault| self.crash(&namespace, fault, phase, &mut leader);
-            let times: Vec<_> = faults.iter().map(crash).collect();
-            barrier.wait();
-            namespace.kubectl(&["delete", "pods", "--all"]);
-            times
-        };
-        let all: Vec<_> = thread::scope(|scope| {
-            let threads: Vec<_> = (0..samples)
-                .map(|number| scope.spawn(move || sample(number)))
-                .collect();
-            threads.into_iter().map(|thread| thread.join().unwrap()).collect()
+            let crash = |&fault| self.crash(namespace, fault, phase, &mut leader);
+            faults.iter().map(crash).collect::<Vec<_>>()
+        });
+        at_once(samples, |number| {
+            namespaces[number as usize].kubectl(&["delete", "pods", "--all"])
         });
         let mean = |fault: usize, column: usize| {
             all.iter().map(|times| times[fault][column]).sum::<Duration>() / samples
@@ -172,6 +165,16 @@ impl Library {
 }
 
 type Times = [Duration; 2];
+
+fn at_once<T: Send>(count: u32, task: impl Fn(u32) -> T + Sync) -> Vec<T> {
+    let task = &task;
+    thread::scope(|scope| {
+        let threads: Vec<_> = (0..count)
+            .map(|number| scope.spawn(move || task(number)))
+            .collect();
+        threads.into_iter().map(|thread| thread.join().unwrap()).collect()
+    })
+}
 
 /// When the container runtime began to start this process, to 10 ms.
 fn start_time(process: u32) -> Option<SystemTime> {

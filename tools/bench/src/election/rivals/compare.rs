@@ -75,7 +75,7 @@ pub(crate) fn compare(stage: &Stage, options: &Comparison) -> (Table, TradeOff) 
         Row::new("Graceful hand-over, median", seconds, less, &handovers, |s| {
             s.median
         }),
-        Row::new("Takeover after a crash, mean", seconds, less, &crashes, |s| {
+        Row::new("Crash without a restart, mean", seconds, less, &crashes, |s| {
             s.mean
         }),
         Row::new(&after("async work hangs"), seconds, less, &hangs, |s| *s).without_plot(),

@@ -160,7 +160,7 @@ mod tests {
         let page = read("docs/dev/benchmarks.md").replace("**", "");
         for (what, is_plotted) in [
             ("Graceful hand-over", true),
-            ("Takeover after a crash", true),
+            ("Crash without a restart", true),
             ("Longest outage survived", false),
             ("Memory,", false),
         ] {
