@@ -5,7 +5,7 @@
 //! that of this process. Any failure here only means that there is no proof, and the TTL counts.
 
 use std::{
-    collections::HashSet,
+    collections::{BTreeSet, HashSet},
     fs,
     io::{self, Read, Seek, SeekFrom, Write},
     path::{Path, PathBuf},
@@ -28,6 +28,8 @@ use crate::{
 
 const FOLDER: &str = "/dev/shm";
 const PREFIX: &str = "leasewarden";
+/// The files of this many earlier starts stay. Other processes of the container need them too, and a start may crash before its release.
+const STARTS_KEPT: usize = 10;
 /// With `hostIPC`, a file outlives its Pod. Other Pods remove it once it has this age, and its process has ended.
 const FOREIGN_AGE: Duration = Duration::from_hours(24);
 
@@ -130,7 +132,8 @@ impl Container {
                 .filter_map(|name| Some((name, Origin::of_file(name)?)))
         };
         let earlier = files().filter(|(_, origin)| origin.precedes(own));
-        let last_start = earlier.map(|(_, origin)| origin.first_process).max();
+        let starts: BTreeSet<_> = earlier.map(|(_, origin)| origin.first_process).collect();
+        let oldest_kept = starts.into_iter().nth_back(STARTS_KEPT - 1).unwrap_or(0);
         let mut ended_calls = HashSet::new();
         for (name, origin) in files() {
             let path = folder.join(name);
@@ -151,8 +154,7 @@ impl Container {
             if origin.precedes(own) && file.read_to_end(&mut calls).is_ok() {
                 ended_calls.extend(calls.as_chunks().0.iter().copied::<CallHash>());
             }
-            // The other processes of this container still need the files of the last start.
-            if !(origin.precedes(own) && Some(origin.first_process) == last_start) {
+            if !origin.precedes(own) || origin.first_process < oldest_kept {
                 let _ = fs::remove_file(path);
             }
         }

@@ -149,8 +149,8 @@ pub(crate) struct WorkReport {
     pub(crate) is_minimum_hold: bool,
     /// See [`WorkRecord::hold_until`].
     pub(crate) hold_until: Option<u64>,
-    /// Whether the holder is dead, and the next start of its container sends this in its name.
-    pub(crate) is_after_restart: bool,
+    /// The reason of a crash, if the holder is dead and this is sent in its name. Only Leases store it.
+    pub(crate) crash: Option<&'static str>,
 }
 
 impl WorkReport {
@@ -158,7 +158,7 @@ impl WorkReport {
         Self {
             outcome: Some(Outcome::Failed),
             problem: Some(Message::new("crashed, and its container has restarted")),
-            is_after_restart: true,
+            crash: Some("Restarted"),
             ..Self::default()
         }
     }

@@ -103,6 +103,17 @@ pub(crate) fn unavailable(error: &clap::Error) -> Option<&'static str> {
 
 /// The advice for `run orders date`, if a missing `--` is all that is wrong with the arguments.
 pub(crate) fn missing_dashes(command: &clap::Command, args: &[OsString]) -> Option<String> {
+    // The advice below would turn such an option on, and run the program `false`.
+    let mut pairs = args.array_windows().take_while(|[word, _]| word != "--");
+    if let Some([option, value]) =
+        pairs.find(|[word, next]| word == "--crash-takeover" && (next == "true" || next == "false"))
+    {
+        return Some(format!(
+            "write {}={}, without a space",
+            option.display(),
+            value.display()
+        ));
+    }
     let corrected = (3..args.len()).find_map(|at| {
         let (ours, theirs) = args.split_at(at);
         // Word processors turn -- into a dash.

@@ -45,14 +45,16 @@ fn a_file_has_a_slot_for_each_call_that_runs_at_the_same_time() {
 }
 
 #[test]
-fn a_crash_loop_keeps_only_the_files_of_its_last_start() {
+fn a_crash_loop_keeps_only_the_files_of_its_last_starts() {
     let folder = tempdir().unwrap();
-    let first = crashed(&folder, worker(1), "first");
-    let second = crashed(&folder, worker(2), "second");
-    let third = Container::open(folder.path(), &worker(3));
-    assert!(third.has_ended(&orders(), "first") && third.has_ended(&orders(), "second"));
-    assert!(!third.has_ended(&StreamName::new("other").unwrap(), "second"));
-    assert!(!first.exists() && second.exists());
+    let files: Vec<_> = (1..=12)
+        .map(|start| crashed(&folder, worker(start), &start.to_string()))
+        .collect();
+    let next = Container::open(folder.path(), &worker(13));
+    assert!(next.has_ended(&orders(), "1") && next.has_ended(&orders(), "12"));
+    assert!(!next.has_ended(&StreamName::new("other").unwrap(), "12"));
+    let (old, recent) = files.split_at(files.len() - STARTS_KEPT);
+    assert!(!old.iter().any(|file| file.exists()) && recent.iter().all(|file| file.exists()));
 }
 
 #[test]

@@ -196,14 +196,17 @@ fn with_new_renew_time(lease: &Lease, wall: SystemTime, own: &InstanceState, ste
 }
 
 fn set_term(body: &mut Lease, own: &InstanceState, released: bool, work: Option<WorkRecord>) {
-    let is_after_restart = own.report.as_ref().is_some_and(|report| report.is_after_restart);
     body.metadata.annotations.term = Some(Term {
         writer: own.writer.clone(),
         holder: own.id.to_string(),
         transitions: body.transitions(),
         released,
         container: if released { None } else { own.container.clone() },
-        crash: is_after_restart.then(|| "Restarted".into()),
+        crash: own
+            .report
+            .as_ref()
+            .and_then(|report| report.crash)
+            .map(Into::into),
         work: work.map(Box::new),
     });
 }

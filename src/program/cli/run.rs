@@ -20,7 +20,7 @@ use crate::{
 ///   leasewarden run orders -- ./process-orders --queue orders
 ///
 /// When the command ends, another replica takes over at once. If the leader
-/// crashes, that takes until its container restarts, and at most 15 seconds by
+/// crashes, that takes until its container restarts, or else about 15 seconds by
 /// default. The lock is a Lease in your cluster.
 ///
 /// If cron starts a job on several machines, use --no-wait. Otherwise, each machine

@@ -62,7 +62,7 @@ pub(super) async fn check(streams: &LeaseReader, leases: &[ObservedLease]) -> Ve
         match result {
             Ok(terms) => Fine(format!("crash takeover is in effect for {names}. {terms}")),
             Err(missing) => Hint(format!(
-                "the operator does not release {names} after a crash, so standbys wait for a restart of the container, or for the TTL. {missing}"
+                "the operator does not release {names} after a crash. Unless the restarted container does, as by default in a Pod, standbys wait for the TTL. {missing}"
             )),
         }
     });
@@ -82,7 +82,7 @@ fn judge(lease: &ObservedLease, operator: Option<&Condition>) -> Result<String, 
     let mut missing = Vec::new();
     if lease.container.is_none() {
         missing.push("The leader has not asked for it: use `run --crash-takeover` or crash_takeover(true) in a Pod, without a \
-                      minimum hold. If you do, the leader's log has the reason");
+                      minimum hold. If you have, the leader's log says why it fails");
     }
     match operator {
         // The condition may be absent until a leader asks, so its absence says nothing about the operator.

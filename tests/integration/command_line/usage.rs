@@ -192,6 +192,8 @@ async fn run_shows_where_the_dashes_belong() {
         .await;
     }
     refuses(&mut command("run orders --no-waits date", ""), 64, "'--no-waits'").await;
+    let spaced = "run orders --crash-takeover false -- date";
+    refuses(&mut command(spaced, ""), 64, "write --crash-takeover=false,").await;
 }
 
 #[tokio::test]
