@@ -154,11 +154,14 @@ pub(crate) struct WorkReport {
 }
 
 impl WorkReport {
+    /// The reason of a crash that the restarted container has found. It does not know why its predecessor ended.
+    pub(crate) const RESTARTED: &str = "Restarted";
+
     pub(crate) fn after_restart() -> Self {
         Self {
             outcome: Some(Outcome::Failed),
             problem: Some(Message::new("crashed, and its container has restarted")),
-            crash: Some("Restarted"),
+            crash: Some(Self::RESTARTED),
             ..Self::default()
         }
     }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::{lease::ObservedLease, observation::whole_seconds, work::State};
 use crate::{
     lease::Naming,
-    lock::{Phase, Vacancy},
+    lock::{Phase, Vacancy, WorkReport},
     program::text::shorten,
 };
 
@@ -249,9 +249,13 @@ fn held(lease: &ObservedLease, now: Timestamp, overdue_by: Timestamp) -> (Reason
             Reason::HolderWiped,
             "Somebody removed the leader from the Lease. The leader may not know that, so others wait until the TTL has passed.",
         ),
+        Phase::Free(Vacancy::Crashed) if lock.crash_reason.as_deref() == Some(WorkReport::RESTARTED) => (
+            Reason::LeaderCrashed,
+            "Nobody leads. The last leader crashed, and its restarted container released the lock.",
+        ),
         Phase::Free(Vacancy::Crashed) => (
             Reason::LeaderCrashed,
-            "Nobody leads. The last leader crashed, and its lock was released.",
+            "Nobody leads. The last leader crashed, and the operator released the lock.",
         ),
         Phase::Free(Vacancy::Released) => (
             Reason::LeaseReleased,
