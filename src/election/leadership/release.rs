@@ -22,7 +22,7 @@ impl Leadership {
     /// This asks the other clones to [stop](Self::stop_requested), waits until they are dropped, and then releases the lock. If the API
     /// server does not answer, it gives up after a TTL, when the lock has expired anyway.
     ///
-    /// Inside [`run`](Self::run) or the work of a [coordinator](super::LeaderElectionCoordinator), this only asks to stop, and returns at
+    /// Inside [`run`](Self::run) or the work of a [coordinator](crate::LeaderElectionCoordinator), this only asks to stop, and returns at
     /// once. The lock is never released before that work has ended.
     ///
     /// # Cancellation

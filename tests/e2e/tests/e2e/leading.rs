@@ -48,7 +48,7 @@ fn workers_lead_with_the_charts_role_and_replace_each_other() {
     let second = shop.leader_but("orders", &[&first]);
     assert_eq!(ended(&shop, "orders", &first), "Released");
 
-    // Kill the leader. Its container starts again, but its leadership is lost.
+    // Kill the leader. Its container starts again, and releases the lock.
     let token = shop.status("orders")["fencingToken"].as_i64().unwrap();
     let process = node().wait_for_process(&shop.0, &pod_of(&second));
     signal("-KILL", process);
@@ -61,7 +61,8 @@ fn workers_lead_with_the_charts_role_and_replace_each_other() {
         second.as_str(),
         "{after:#}"
     );
-    assert_eq!(after["history"][0]["ended"], "Expired", "{after:#}");
+    assert_eq!(after["history"][0]["ended"], "Released", "{after:#}");
+    assert_eq!(after["history"][0]["crashReason"], "Restarted", "{after:#}");
     assert_eq!(after["conditions"][1]["status"], "True", "{after:#}");
 
     // Kill containerd and start it again. The leaders keep running, and Pods can still be replaced.
