@@ -9,7 +9,7 @@ use std::{
 use leasewarden_e2e::eventually;
 use serde_json::json;
 
-use crate::support::{Namespace, living, node, pod_of};
+use crate::support::{Namespace, living, node, pod_of, restricted};
 
 pub(crate) const PROGRAM: &str = "/usr/local/bin/leasewarden";
 
@@ -26,10 +26,7 @@ pub(crate) fn pods(namespace: &Namespace, replicas: u32, args: &[&str]) {
         "name": "program", "image": concat!("ghcr.io/leasewarden/leasewarden:", env!("CARGO_PKG_VERSION")),
         "imagePullPolicy": "Never", "args": args,
         "env": [{"name": "POD_NAME", "valueFrom": {"fieldRef": {"fieldPath": "metadata.name"}}}],
-        "securityContext": {
-            "allowPrivilegeEscalation": false, "readOnlyRootFilesystem": true, "runAsNonRoot": true,
-            "capabilities": {"drop": ["ALL"]}, "seccompProfile": {"type": "RuntimeDefault"},
-        },
+        "securityContext": restricted(),
     });
     let labels = json!({"app": "program"});
     node()

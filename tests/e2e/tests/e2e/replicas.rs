@@ -5,7 +5,7 @@ use std::process::Command;
 use leasewarden_e2e::eventually;
 use serde_json::{Value, json};
 
-use crate::support::{Namespace, node};
+use crate::support::{Namespace, node, restricted};
 
 /// `examples/embed.rs`, which is the README's program.
 pub(crate) fn readme_program() -> Value {
@@ -31,10 +31,7 @@ pub(crate) fn namespace(name: &str) -> Namespace {
 pub(crate) fn start(namespace: &Namespace, name: &str, mut container: Value, mut spec: Value) {
     container["name"] = "worker".into();
     container["resources"] = json!({"requests": {"memory": "16Mi"}, "limits": {"memory": "128Mi"}});
-    container["securityContext"] = json!({
-        "allowPrivilegeEscalation": false, "readOnlyRootFilesystem": true, "runAsNonRoot": true,
-        "capabilities": {"drop": ["ALL"]}, "seccompProfile": {"type": "RuntimeDefault"},
-    });
+    container["securityContext"] = restricted();
     spec["containers"] = json!([container]);
     let metadata = json!({"name": name, "namespace": namespace.0});
     node()

@@ -1,26 +1,12 @@
 //! The kubelet gives a restarted container the proof that its predecessor has ended. `tests/stores/long/restarts.rs` has the other cases.
 
-use leasewarden_e2e::eventually;
 use serde_json::json;
 
 use crate::{
     holders::signal,
     replicas::{exhaust_memory, namespace, readme_program, start},
-    support::{Namespace, node},
+    support::node,
 };
-
-fn log_with(namespace: &Namespace, pod: &str, texts: &[&str]) -> String {
-    eventually((pod, "logs", texts), || {
-        let log = node()
-            .kubectl(&["logs", "-n", &namespace.0, pod])
-            .unwrap_or_default();
-        if texts.iter().all(|text| log.contains(text)) {
-            Ok(log)
-        } else {
-            Err(log)
-        }
-    })
-}
 
 #[test]
 fn the_readme_program_frees_its_lock_after_a_restart_unless_it_shares_its_processes() {
@@ -36,16 +22,15 @@ fn the_readme_program_frees_its_lock_after_a_restart_unless_it_shares_its_proces
         shared,
         json!({"shareProcessNamespace": true}),
     );
-    log_with(&namespace, "readme", &["sent an invoice"]);
-    log_with(&namespace, "shared", &["HOLDER"]);
+    namespace.log_with("readme", &["sent an invoice"]);
+    namespace.log_with("shared", &["HOLDER"]);
 
     exhaust_memory(node().wait_for_process(&namespace.0, "readme"));
     signal("-KILL", node().wait_for_process(&namespace.0, "shared"));
-    let log = log_with(
-        &namespace,
+    let log = namespace.log_with(
         "readme",
         &["crashed before this container restarted", "sent an invoice"],
     );
     assert!(!log.contains("WARN"), "{log}");
-    log_with(&namespace, "shared", &["standing by"]);
+    namespace.log_with("shared", &["standing by"]);
 }

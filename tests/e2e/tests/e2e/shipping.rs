@@ -37,19 +37,10 @@ fn as_reader(commands: &str) -> String {
     shell(&commands.replace("kubectl", "kubectl --namespace shipping --as kim"))
 }
 
-fn log_shows(namespace: &Namespace, pod: &str, text: &str) {
-    let log = eventually((pod, "logs", text), || {
-        let log = node()
-            .kubectl(&["logs", "-n", &namespace.0, pod])
-            .unwrap_or_default();
-        if log.contains(text) { Ok(log) } else { Err(log) }
-    });
-    assert!(!log.contains('\x1b'), "{log}");
-}
-
 fn working_leader_but(namespace: &Namespace, others: &[&str]) -> String {
     let leader = namespace.leader_but(NAME, others);
-    log_shows(namespace, &pod_of(&leader), "shipped a parcel");
+    let log = namespace.log_with(&pod_of(&leader), &["shipped a parcel"]);
+    assert!(!log.contains('\x1b'), "{log}");
     leader
 }
 

@@ -88,6 +88,18 @@ impl Namespace {
         })
     }
 
+    /// Waits until the log of a Pod has all these texts, and returns it.
+    pub(crate) fn log_with(&self, pod: &str, texts: &[&str]) -> String {
+        eventually((pod, "logs", texts), || {
+            let log = node().kubectl(&["logs", "-n", &self.0, pod]).unwrap_or_default();
+            if texts.iter().all(|text| log.contains(text)) {
+                Ok(log)
+            } else {
+                Err(log)
+            }
+        })
+    }
+
     pub(crate) fn lease(&self, name: &str) -> Value {
         node()
             .json(&["get", "lease", "-n", &self.0, name])
@@ -193,15 +205,20 @@ pub(crate) fn accounts(namespaces: &[&Namespace]) -> String {
     format!("worker.serviceAccounts={}", Value::from(accounts))
 }
 
+/// The security context of a container that meets the standard `restricted`, and has a read-only root.
+pub(crate) fn restricted() -> Value {
+    json!({
+        "allowPrivilegeEscalation": false, "readOnlyRootFilesystem": true, "runAsNonRoot": true,
+        "capabilities": {"drop": ["ALL"]}, "seccompProfile": {"type": "RuntimeDefault"},
+    })
+}
+
 /// Starts workers. They run `examples/coordinator.rs`, which competes for `orders` and `payments`.
 pub(crate) fn workers(namespace: &Namespace, account: &str, replicas: u32) {
     let container = json!({
         "name": "worker", "image": "leasewarden.local/coordinator:1", "imagePullPolicy": "Never",
         "env": [{"name": "POD_NAME", "valueFrom": {"fieldRef": {"fieldPath": "metadata.name"}}}],
-        "securityContext": {
-            "allowPrivilegeEscalation": false, "readOnlyRootFilesystem": true, "runAsNonRoot": true,
-            "capabilities": {"drop": ["ALL"]}, "seccompProfile": {"type": "RuntimeDefault"},
-        },
+        "securityContext": restricted(),
     });
     let labels = json!({"app": "worker"});
     node()
