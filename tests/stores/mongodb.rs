@@ -238,6 +238,20 @@ mod long {
     use super::*;
 
     #[tokio::test]
+    async fn each_write_of_an_acquisition_has_its_own_time_limit() {
+        let mongo = Mongo::start_with(&[]).await;
+        let (locks, stream, a) = (locks_in(&mongo), orders(), instance("a"));
+        // The three writes together take over 5 s.
+        let slow = doc! { "failCommands": ["findAndModify"], "blockConnection": true, "blockTimeMS": 1700 };
+        let slow = doc! { "configureFailPoint": "failCommand", "mode": "alwaysOn", "data": slow };
+        mongo.members[0].run_command(slow).await.unwrap();
+        let grant = call(async || locks.try_acquire(&stream, &a, hour()).await).await;
+        let token = grant.unwrap().token.unwrap();
+        let lock = locks.record(&stream).await.unwrap().unwrap();
+        assert_eq!((lock.token, lock.expired), (Some(token), false));
+    }
+
+    #[tokio::test]
     async fn a_leader_stays_the_leader_when_the_primary_steps_down() {
         let mongo = Mongo::replica_set().await;
         let locks = locks_in(&mongo);

@@ -3,15 +3,12 @@
 use std::{fmt, sync::Arc};
 
 use futures_util::TryStreamExt;
-use mongodb::{
-    bson::{Document, doc},
-    error::Error,
-};
+use mongodb::bson::{Document, doc};
 use tokio::sync::watch;
 
 use super::{
     admission::Permit,
-    connection::{Connection, Store, update},
+    connection::{Connection, update},
     record::{Claim, date, holder, mark_expired, token},
     url, work,
 };
@@ -98,9 +95,8 @@ impl MongoLockService {
 
     /// Releases the lock that matches the filter `lock`, on behalf of its holder. Returns whether there was one.
     pub(crate) async fn release_found(&self, lock: Document) -> Result<bool, LockError> {
-        self.connection
-            .call(|store| delete(store, lock, None, None))
-            .await
+        let permit = self.connection.permit().await?;
+        delete(&self.connection, &permit, lock, None, None).await
     }
 
     async fn acquire(&self, request: &LockRequest<'_>) -> Result<Grant, LockError> {
@@ -150,19 +146,14 @@ impl MongoLockService {
         let (entry, report) = (Entry::of(request), request.report.clone());
         let (connection, permit) = (Arc::clone(&self.connection), self.connection.permit().await?);
         detached(async move {
-            let deleted = connection.call_with(permit, |store| {
-                delete(store, lock, entry.as_ref(), report.as_ref())
-            });
+            let deleted = delete(&connection, &permit, lock, entry.as_ref(), report.as_ref());
             deleted.await.map(drop)
         })
         .await
     }
 
     async fn send(&self, permit: Permit, claim: &Claim, only_renews: bool) -> Result<Grant, LockError> {
-        let (lock, token) = self
-            .connection
-            .call_with(permit, |store| write(store, claim, only_renews))
-            .await?;
+        let (lock, token) = write(&self.connection, &permit, claim, only_renews).await?;
         let Some(lock) = lock else {
             return Err(LockError::NotHeld(NotHeld::Released));
         };
@@ -194,18 +185,16 @@ async fn detached<T: Send + 'static>(
 
 /// Returns the record, and the token if the claim is granted.
 async fn write(
-    store: &Store,
+    connection: &Arc<Connection>,
+    permit: &Permit,
     claim: &Claim,
     only_renews: bool,
-) -> Result<(Option<Document>, Option<FencingToken>), Error> {
+) -> Result<(Option<Document>, Option<FencingToken>), LockError> {
     let stream = claim.stream.as_str();
-    let lock = update(
-        &store.locks,
-        doc! { "_id": stream },
-        claim.change(only_renews),
-        !only_renews,
-    )
-    .await?;
+    let (record, change) = (doc! { "_id": stream }, claim.change(only_renews));
+    let lock = connection
+        .call_with(permit, |store| update(&store.locks, record, change, !only_renews))
+        .await?;
     let Some(acquired) = lock.as_ref().filter(|lock| claim.is_granted(lock)) else {
         return Ok((lock, None));
     };
@@ -214,41 +203,55 @@ async fn write(
     }
     // The token is created only now, so it is higher than those of all earlier holders. It counts only if this instance still has the lock,
     // because the next holder may already have a lower one. That is why an acquisition takes three writes.
-    let drawn = store.next_token(stream).await;
-    if drawn.is_err() && !only_renews && pause_reason(claim.instance.as_str()).is_none() {
-        // Free the lock for others, because this instance cannot lead (it may lack a right). A pause stays: it may have replaced a holder.
-        let _ = store.locks.delete_one(claim.record()).await;
-    }
-    let drawn = drawn?.unwrap_or_default();
+    let drawn = connection.call_with(permit, |store| async {
+        let drawn = store.next_token(stream).await;
+        if drawn.is_err() && !only_renews && pause_reason(claim.instance.as_str()).is_none() {
+            // Free the lock for others, because this instance cannot lead (it may lack a right). A pause stays: it may have replaced a holder.
+            let _ = store.locks.delete_one(claim.record()).await;
+        }
+        drawn
+    });
+    let drawn = drawn.await?.unwrap_or_default();
     let mut keep = doc! { "leasewarden.token": drawn.get_i64("token").ok(), "expiresAt": claim.whole_ttl() };
     let goes_on = claim.entry.as_ref().is_some_and(|entry| !entry.ends_failures);
     if let Some(earlier) = work::carried(&drawn).filter(|_| goes_on) {
         keep.insert("leasewarden.earlier", earlier);
     }
-    let kept = update(&store.locks, claim.record(), doc! { "$set": keep }, false).await?;
+    let keep = doc! { "$set": keep };
+    let kept = connection
+        .call_with(permit, |store| update(&store.locks, claim.record(), keep, false))
+        .await?;
     Ok((lock, kept.as_ref().and_then(token)))
 }
 
 /// Deletes the record that matches `lock`, and returns whether there was one. That takes one request, unless there are failures to keep.
 async fn delete(
-    store: &Store,
+    connection: &Arc<Connection>,
+    permit: &Permit,
     lock: Document,
     entry: Option<&Entry>,
     report: Option<&WorkReport>,
-) -> Result<bool, Error> {
+) -> Result<bool, LockError> {
+    let delete_one = |filter| connection.call_with(permit, |store| store.locks.delete_one(filter));
     if let Some(mut plain) = work::without_failures(entry) {
         plain.extend(lock.clone());
-        if store.locks.delete_one(plain).await?.deleted_count == 1 {
+        if delete_one(plain).await?.deleted_count == 1 {
             return Ok(true);
         }
     }
-    // Save the failures first, because a standby acquires the lock right after the deletion. An error here must not stop the release.
-    if let Ok(Some(last)) = store.locks.find_one(lock.clone()).await
+    // Save the failures first, because a standby acquires the lock right after the deletion.
+    let last = connection.call_with(permit, |store| store.locks.find_one(lock.clone()));
+    if let Some(last) = last.await?
         && let Some(keep) = work::keep_released(&last, report)
     {
-        let _ = update(&store.tokens, doc! { "_id": last.get("_id") }, keep, true).await;
+        let saved = connection.call_with(permit, |store| async {
+            // A refusal must not stop the release.
+            let _ = update(&store.tokens, doc! { "_id": last.get("_id") }, keep, true).await;
+            Ok(())
+        });
+        saved.await?;
     }
-    Ok(store.locks.delete_one(lock).await?.deleted_count == 1)
+    Ok(delete_one(lock).await?.deleted_count == 1)
 }
 
 lock_service!(
