@@ -251,6 +251,26 @@ mod long {
         assert_eq!((lock.token, lock.expired), (Some(token), false));
     }
 
+    /// A process that has given up waits only briefly for its release, and would leave a lock with its whole TTL behind.
+    #[tokio::test]
+    async fn a_release_does_not_wait_for_all_writes_of_a_slow_acquisition() {
+        let mongo = Mongo::start_with(&[]).await;
+        let (locks, server) = (locks_in(&mongo), &mongo.members[0]);
+        let (stream, a) = (orders(), instance("a"));
+        let slow = doc! { "failCommands": ["findAndModify"], "blockConnection": true, "blockTimeMS": 3000 };
+        let slow = doc! { "configureFailPoint": "failCommand", "mode": "alwaysOn", "data": slow };
+        server.run_command(slow).await.unwrap();
+        let release = async {
+            let arrives = doc! { "waitForFailPoint": "failCommand", "timesEntered": 1, "maxTimeMS": 60_000 };
+            server.run_command(arrives).await.unwrap();
+            call(async || locks.release(&stream, &a).await).await.unwrap();
+        };
+        let (acquired, ()) = join(locks.try_acquire(&stream, &a, hour()), release).await;
+        assert!(matches!(acquired, Err(LockError::Unknown(_))), "{acquired:?}");
+        let lock = call(async || locks.record(&stream).await).await.unwrap();
+        assert_eq!(lock.and_then(|lock| lock.token), None);
+    }
+
     #[tokio::test]
     async fn a_leader_stays_the_leader_when_the_primary_steps_down() {
         let mongo = Mongo::replica_set().await;

@@ -2,9 +2,9 @@
 //!
 //! - A request that has timed out stays in the queue. Before 3.10, the driver removes only one of these for each new request, and two more
 //!   each second. So after many timeouts, all later requests time out too, while the server is idle.
-//! - An acquisition would wait behind all standbys for each of its three writes, run out of time before the last one, and begin again.
+//! - An acquisition would wait behind all standbys for each of its three writes, so its lock would expire before it has a token.
 //!
-//! Here, a call waits only once, before its timeout starts. Acquisitions get only half of the pool, and renewals overtake them.
+//! Here, a call waits only once, before its first timeout starts. Acquisitions get only half of the pool, and renewals overtake them.
 
 use std::{
     pin::pin,
@@ -41,7 +41,7 @@ pub(super) struct Admission {
     /// How many more permits of acquisitions may be withheld.
     spare: Arc<Semaphore>,
     pool: Mutex<Pool>,
-    /// How many calls have succeeded.
+    /// How many requests have succeeded.
     answers: AtomicU64,
 }
 
@@ -86,7 +86,7 @@ impl Admission {
         }
     }
 
-    /// Waits for `permit` as long as the server answers other calls. Returns `None` if no call has succeeded for [`LIMIT`].
+    /// Waits for `permit` as long as the server answers other calls. Returns `None` if no request has succeeded for [`LIMIT`].
     async fn wait<T>(&self, permit: impl Future<Output = Option<T>>) -> Option<T> {
         let mut permit = pin!(permit);
         loop {

@@ -1,14 +1,14 @@
 //! Acquires, renews and releases locks.
 
-use std::{fmt, sync::Arc};
+use std::{fmt, pin::pin, sync::Arc};
 
 use futures_util::TryStreamExt;
 use mongodb::bson::{Document, doc};
-use tokio::sync::watch;
+use tokio::{sync::watch, time::timeout};
 
 use super::{
     admission::Permit,
-    connection::{Connection, update},
+    connection::{Connection, LIMIT, update},
     record::{Claim, date, holder, mark_expired, token},
     url, work,
 };
@@ -37,7 +37,7 @@ pub struct MongoLockService {
     pub(crate) connection: Arc<Connection>,
     /// A random id of this process. It tells two processes apart if they use the same instance id.
     process: String,
-    /// The acquisitions that are under way, even if their callers have given up.
+    /// The acquisitions that a release must wait for, even if their callers have given up.
     acquisitions: watch::Sender<Vec<Claim>>,
 }
 
@@ -108,13 +108,19 @@ impl MongoLockService {
         let (service, claim) = (self.clone(), self.claim(request));
         self.acquisitions.send_modify(|claims| claims.push(claim.clone()));
         detached(async move {
-            let answer = service.send(permit, &claim, false).await;
-            if matches!(answer, Err(LockError::Unknown(_))) {
-                service.connection.admission.withhold(acquisition_permit);
-            }
+            let mut sending = pin!(service.send(permit, &claim, false));
+            let in_time = timeout(LIMIT, &mut sending).await;
+            // Only the first write creates a record, and it has ended by now. So a release need not wait for the others.
             service
                 .acquisitions
                 .send_modify(|claims| claims.retain(|other| *other != claim));
+            let answer = match in_time {
+                Ok(answer) => answer,
+                Err(_) => sending.await,
+            };
+            if matches!(answer, Err(LockError::Unknown(_))) {
+                service.connection.admission.withhold(acquisition_permit);
+            }
             answer
         })
         .await
@@ -239,17 +245,14 @@ async fn delete(
             return Ok(true);
         }
     }
-    // Save the failures first, because a standby acquires the lock right after the deletion.
+    // Save the failures first, because a standby acquires the lock right after the deletion. An error here must not stop the release.
     let last = connection.call_with(permit, |store| store.locks.find_one(lock.clone()));
-    if let Some(last) = last.await?
+    if let Ok(Some(last)) = last.await
         && let Some(keep) = work::keep_released(&last, report)
     {
-        let saved = connection.call_with(permit, |store| async {
-            // A refusal must not stop the release.
-            let _ = update(&store.tokens, doc! { "_id": last.get("_id") }, keep, true).await;
-            Ok(())
-        });
-        saved.await?;
+        let record = doc! { "_id": last.get("_id") };
+        let saved = connection.call_with(permit, |store| update(&store.tokens, record, keep, true));
+        let _ = saved.await;
     }
     Ok(delete_one(lock).await?.deleted_count == 1)
 }
