@@ -5,7 +5,7 @@
 //! many, and each takes long to open. So the round trip to the server decides how many are opened at once.
 
 use std::{
-    collections::HashMap,
+    collections::{HashMap, HashSet},
     time::{Duration, Instant},
 };
 
@@ -25,6 +25,8 @@ const BURST_GAP: Duration = Duration::from_millis(250);
 pub(super) struct Pool {
     /// The open connections by server and id (ids are unique only per server). The value is the checkout time of a busy connection.
     open: HashMap<(ServerAddress, u32), Option<Instant>>,
+    /// The connections whose handshake is under way.
+    opening: HashSet<(ServerAddress, u32)>,
     /// Until when a new connection belongs to the same burst as the last one.
     burst_end: Option<Instant>,
     /// The first measurement's time, and the least latency since then. Each burst measures anew, because the server may have moved away.
@@ -47,14 +49,20 @@ impl Pool {
 
     pub(super) fn observe(&mut self, event: CmapEvent, now: Instant) {
         match event {
-            CmapEvent::ConnectionCreated(_) => {
+            CmapEvent::ConnectionCreated(event) => {
+                self.opening.insert((event.address, event.connection_id));
                 let end = self.burst_end.replace(now + LIMIT);
                 self.measured.take_if(|_| end < Some(now));
             }
             CmapEvent::ConnectionReady(event) => {
-                self.burst_end = Some(now + BURST_GAP);
+                let connection = (event.address, event.connection_id);
+                self.opening.remove(&connection);
+                // While other handshakes wait in the server's queue, a new burst would take that wait for distance.
+                if self.opening.is_empty() {
+                    self.burst_end = Some(now + BURST_GAP);
+                }
                 self.measure(now, event.duration);
-                self.open.insert((event.address, event.connection_id), None);
+                self.open.insert(connection, None);
             }
             CmapEvent::ConnectionCheckedOut(event) => {
                 let connection = self.open.entry((event.address, event.connection_id));
@@ -71,7 +79,9 @@ impl Pool {
                 }
             }
             CmapEvent::ConnectionClosed(event) => {
-                self.open.remove(&(event.address, event.connection_id));
+                let connection = (event.address, event.connection_id);
+                self.opening.remove(&connection);
+                self.open.remove(&connection);
             }
             _ => {}
         }
@@ -172,9 +182,11 @@ pub(super) mod tests {
         for connection in 2..10 {
             pool.open(connection, 400);
         }
-        // The driver may open one more while others wait.
+        // The driver may open one more while others wait, also long after the last handshake has ended.
         pool.after(0, CmapEvent::ConnectionCreated(about(10)));
         pool.after(1000, CmapEvent::ConnectionCreated(about(11)));
+        pool.open(12, 400);
+        pool.after(1000, CmapEvent::ConnectionCreated(about(13)));
         assert_eq!([400, 400].map(|millis| pool.request(9, millis)), [2, 2]);
     }
 }
