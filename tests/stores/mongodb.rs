@@ -25,6 +25,12 @@ fn locks_in(mongo: &Mongo) -> MongoLockService {
     MongoLockService::new(&mongo.url).unwrap()
 }
 
+/// The fail point that makes the server wait before it runs each `command`.
+pub(crate) fn delay(command: &str, millis: i32) -> Document {
+    let data = doc! { "failCommands": [command], "blockConnection": true, "blockTimeMS": millis };
+    doc! { "configureFailPoint": "failCommand", "mode": "alwaysOn", "data": data }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn mongodb_keeps_the_contract() {
     let mongo = Mongo::start().await;
@@ -175,8 +181,7 @@ async fn many_calls_at_once_succeed_on_a_slow_server_and_do_not_prolong_an_outag
         .await
         .unwrap();
     let slow_down = async |millis: i32| {
-        let slow = doc! { "failCommands": ["findAndModify"], "blockConnection": true, "blockTimeMS": millis };
-        let slow = doc! { "configureFailPoint": "failCommand", "mode": "alwaysOn", "data": slow };
+        let slow = delay("findAndModify", millis);
         mongo.members[0].run_command(slow).await.unwrap();
     };
     let acquire = async |stream: &str| {
@@ -219,8 +224,8 @@ async fn a_release_does_not_overtake_a_cancelled_acquisition() {
     let mongo = Mongo::start_with(&[]).await;
     let (locks, server) = (locks_in(&mongo), &mongo.members[0]);
     let (stream, a) = (orders(), instance("a"));
-    let busy = doc! { "failCommands": ["findAndModify"], "blockConnection": true, "blockTimeMS": 500 };
-    let busy = doc! { "configureFailPoint": "failCommand", "mode": { "times": 1 }, "data": busy };
+    let mut busy = delay("findAndModify", 500);
+    busy.insert("mode", doc! { "times": 1 });
     server.run_command(busy).await.unwrap();
     let arrives = doc! { "waitForFailPoint": "failCommand", "timesEntered": 1, "maxTimeMS": 60_000 };
     tokio::select! {
@@ -242,8 +247,7 @@ mod long {
         let mongo = Mongo::start_with(&[]).await;
         let (locks, stream, a) = (locks_in(&mongo), orders(), instance("a"));
         // The three writes together take over 5 s.
-        let slow = doc! { "failCommands": ["findAndModify"], "blockConnection": true, "blockTimeMS": 1700 };
-        let slow = doc! { "configureFailPoint": "failCommand", "mode": "alwaysOn", "data": slow };
+        let slow = delay("findAndModify", 1700);
         mongo.members[0].run_command(slow).await.unwrap();
         let grant = call(async || locks.try_acquire(&stream, &a, hour()).await).await;
         let token = grant.unwrap().token.unwrap();
@@ -257,8 +261,7 @@ mod long {
         let mongo = Mongo::start_with(&[]).await;
         let (locks, server) = (locks_in(&mongo), &mongo.members[0]);
         let (stream, a) = (orders(), instance("a"));
-        let slow = doc! { "failCommands": ["findAndModify"], "blockConnection": true, "blockTimeMS": 3000 };
-        let slow = doc! { "configureFailPoint": "failCommand", "mode": "alwaysOn", "data": slow };
+        let slow = delay("findAndModify", 3000);
         server.run_command(slow).await.unwrap();
         let release = async {
             let arrives = doc! { "waitForFailPoint": "failCommand", "timesEntered": 1, "maxTimeMS": 60_000 };

@@ -16,7 +16,7 @@ use mongodb::{
 use tokio::time::{sleep, timeout};
 
 use super::support::long;
-use crate::{Mongo, call, eventually, instance, network::Network, orders};
+use crate::{Mongo, call, eventually, instance, mongodb::delay, network::Network, orders};
 
 fn streams(count: usize) -> Vec<StreamName> {
     (0..count)
@@ -108,8 +108,8 @@ async fn without_a_replica_set_only_the_standbys_of_free_locks_wake_and_all_afte
 async fn forty_jobs_ask_at_once_unless_the_url_allows_fewer_connections() {
     let (streams, me) = (streams(40), instance("me"));
     let mongo = Mongo::start_with(&[]).await;
-    let slow = doc! { "failCommands": ["findAndModify"], "blockConnection": true, "blockTimeMS": 60_000, "appName": "slow" };
-    let slow = doc! { "configureFailPoint": "failCommand", "mode": "alwaysOn", "data": slow };
+    let mut slow = delay("findAndModify", 60_000);
+    slow.get_document_mut("data").unwrap().insert("appName", "slow");
     mongo.members[0].run_command(slow).await.unwrap();
     let admin = Client::with_uri_str(&mongo.url).await.unwrap().database("admin");
     let connections = async |app: &str| {
@@ -153,10 +153,7 @@ async fn fifty_streams_that_start_at_once_with_a_password_all_get_their_locks() 
     let rights = doc! { "resource": { "db": "", "collection": "" }, "actions": ["find", "insert", "update"] };
     let locks = MongoLockService::new(&mongo.user("least", &[rights]).await).unwrap();
     // As on a network, the other connections are open before the first login has ended.
-    let slow = doc! { "failCommands": ["saslContinue"], "blockConnection": true, "blockTimeMS": 500 };
-    mongo
-        .admin(doc! { "configureFailPoint": "failCommand", "mode": "alwaysOn", "data": slow })
-        .await;
+    mongo.admin(delay("saslContinue", 500)).await;
     let acquire = |stream| locks.try_acquire(stream, &me, Ttl::DEFAULT);
     try_join_all(streams.iter().map(acquire)).await.unwrap();
 }
@@ -199,8 +196,7 @@ async fn three_replicas_get_forty_locks_from_a_server_that_admits_connections_sl
 #[tokio::test]
 async fn slow_writes_do_not_make_a_process_flood_a_server_that_admits_connections_slowly() {
     let mongo = Mongo::replica_set().await;
-    let slow = doc! { "failCommands": ["findAndModify"], "blockConnection": true, "blockTimeMS": 300 };
-    let slow = doc! { "configureFailPoint": "failCommand", "mode": "alwaysOn", "data": slow };
+    let slow = delay("findAndModify", 300);
     for command in [slow, admit_slowly()] {
         mongo.members[0].run_command(command).await.unwrap();
     }
@@ -248,8 +244,7 @@ async fn forty_jobs_far_from_the_server_all_run_even_if_it_was_near_before() {
 async fn no_limit_in_the_url_keeps_a_process_that_stands_by_from_taking_and_renewing_locks() {
     let mongo = Mongo::replica_set().await;
     // Creating an index waits while a member of the replica set is down.
-    let slow = doc! { "failCommands": ["createIndexes"], "blockConnection": true, "blockTimeMS": 600_000 };
-    let slow = doc! { "configureFailPoint": "failCommand", "mode": "alwaysOn", "data": slow };
+    let slow = delay("createIndexes", 600_000);
     mongo.members[0].run_command(slow).await.unwrap();
     let (streams, me) = (streams(10), instance("me"));
     for option in [
