@@ -275,6 +275,21 @@ mod long {
     }
 
     #[tokio::test]
+    async fn a_stall_during_a_release_does_not_lose_the_failure() {
+        let mongo = Mongo::start_with(&[]).await;
+        let elector = LeaderElector::new(locks_in(&mongo)).ttl(hour());
+        let leadership = elector.lead("orders").await.unwrap();
+        let mut stall = delay("find", 9000);
+        stall.insert("mode", doc! { "times": 1 });
+        mongo.members[0].run_command(stall).await.unwrap();
+        leadership.fail("out of stock");
+        leadership.release().await;
+        let tokens = mongo.collection("_leasewarden_tokens").await;
+        let token = tokens.find_one(doc! { "_id": "orders" }).await.unwrap().unwrap();
+        assert!(token.to_string().contains("out of stock"), "{token}");
+    }
+
+    #[tokio::test]
     async fn a_leader_stays_the_leader_when_the_primary_steps_down() {
         let mongo = Mongo::replica_set().await;
         let locks = locks_in(&mongo);

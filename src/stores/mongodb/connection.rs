@@ -1,4 +1,4 @@
-//! Connects at the first call, and limits the time of each request. The driver finds the primary, and connects again.
+//! Connects at the first call, and limits the time of each call. The driver finds the primary, and connects again.
 
 use std::{
     sync::{Arc, Once},
@@ -34,7 +34,7 @@ use crate::{
     support::{log::emit, runtime::runtime, telemetry::LOCK},
 };
 
-/// The timeout of a request, including its wait for a connection.
+/// The timeout of a call.
 pub(super) const LIMIT: Duration = Duration::from_secs(5);
 /// The driver and the server give up a little earlier, so that the caller learns why.
 const REQUEST_LIMIT: Duration = Duration::from_millis(4500);
@@ -95,7 +95,7 @@ impl Connection {
         }
     }
 
-    /// Waits for a permit, and sends one write or some reads, within [`LIMIT`].
+    /// Waits for a permit, and sends some requests, with one time limit for all of them.
     pub(crate) async fn call<'a, T, F>(
         self: &'a Arc<Self>,
         requests: impl FnOnce(&'a Store) -> F,
@@ -117,8 +117,7 @@ impl Connection {
             .ok_or_else(|| self.silence())
     }
 
-    /// Like [`call`](Self::call), for a caller that has its permit. Call this once for each write: the driver takes a connection anew for each,
-    /// so each may have to wait for the server to admit a new one.
+    /// Like [`call`](Self::call), for a caller that has its permit.
     pub(super) async fn call_with<'a, T, F>(
         self: &'a Arc<Self>,
         _permit: &Permit,

@@ -61,7 +61,7 @@ impl Claim {
             "token": keep("$leasewarden.token", Bson::Null),
         };
         ours.extend(work);
-        // Take a free lock only for the time limit of one request. The write that adds the token extends it to `whole_ttl`, and nobody leads
+        // Take a free lock only for the time limit of one write. The write that adds the token extends it to `whole_ttl`, and nobody leads
         // before that. If the caller has given up, for example because this request arrives after its release, no token follows, and the
         // record must not block others for a whole TTL. The record of our own earlier attempt without a token counts as free.
         let ttl = self.ttl.as_duration();

@@ -3,12 +3,15 @@
 use std::{fmt, pin::pin, sync::Arc};
 
 use futures_util::TryStreamExt;
-use mongodb::bson::{Document, doc};
+use mongodb::{
+    bson::{Document, doc},
+    error::Error,
+};
 use tokio::{sync::watch, time::timeout};
 
 use super::{
     admission::Permit,
-    connection::{Connection, LIMIT, update},
+    connection::{Connection, LIMIT, Store, update},
     record::{Claim, date, holder, mark_expired, token},
     url, work,
 };
@@ -95,8 +98,9 @@ impl MongoLockService {
 
     /// Releases the lock that matches the filter `lock`, on behalf of its holder. Returns whether there was one.
     pub(crate) async fn release_found(&self, lock: Document) -> Result<bool, LockError> {
-        let permit = self.connection.permit().await?;
-        delete(&self.connection, &permit, lock, None, None).await
+        self.connection
+            .call(|store| delete(store, lock, None, None))
+            .await
     }
 
     async fn acquire(&self, request: &LockRequest<'_>) -> Result<Grant, LockError> {
@@ -152,7 +156,9 @@ impl MongoLockService {
         let (entry, report) = (Entry::of(request), request.report.clone());
         let (connection, permit) = (Arc::clone(&self.connection), self.connection.permit().await?);
         detached(async move {
-            let deleted = delete(&connection, &permit, lock, entry.as_ref(), report.as_ref());
+            let deleted = connection.call_with(&permit, |store| {
+                delete(store, lock, entry.as_ref(), report.as_ref())
+            });
             deleted.await.map(drop)
         })
         .await
@@ -189,7 +195,8 @@ async fn detached<T: Send + 'static>(
     answer.map_err(|error| LockError::Unknown(error.to_string()))?
 }
 
-/// Returns the record, and the token if the claim is granted.
+/// Returns the record, and the token if the claim is granted. Each write has its own time limit, because the driver takes a connection anew
+/// for each, and may have to wait for the server to admit it.
 async fn write(
     connection: &Arc<Connection>,
     permit: &Permit,
@@ -232,29 +239,24 @@ async fn write(
 
 /// Deletes the record that matches `lock`, and returns whether there was one. That takes one request, unless there are failures to keep.
 async fn delete(
-    connection: &Arc<Connection>,
-    permit: &Permit,
+    store: &Store,
     lock: Document,
     entry: Option<&Entry>,
     report: Option<&WorkReport>,
-) -> Result<bool, LockError> {
-    let delete_one = |filter| connection.call_with(permit, |store| store.locks.delete_one(filter));
+) -> Result<bool, Error> {
     if let Some(mut plain) = work::without_failures(entry) {
         plain.extend(lock.clone());
-        if delete_one(plain).await?.deleted_count == 1 {
+        if store.locks.delete_one(plain).await?.deleted_count == 1 {
             return Ok(true);
         }
     }
     // Save the failures first, because a standby acquires the lock right after the deletion. An error here must not stop the release.
-    let last = connection.call_with(permit, |store| store.locks.find_one(lock.clone()));
-    if let Ok(Some(last)) = last.await
+    if let Ok(Some(last)) = store.locks.find_one(lock.clone()).await
         && let Some(keep) = work::keep_released(&last, report)
     {
-        let record = doc! { "_id": last.get("_id") };
-        let saved = connection.call_with(permit, |store| update(&store.tokens, record, keep, true));
-        let _ = saved.await;
+        let _ = update(&store.tokens, doc! { "_id": last.get("_id") }, keep, true).await;
     }
-    Ok(delete_one(lock).await?.deleted_count == 1)
+    Ok(store.locks.delete_one(lock).await?.deleted_count == 1)
 }
 
 lock_service!(
