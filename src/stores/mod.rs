@@ -16,6 +16,8 @@
 pub(crate) mod mongodb;
 #[cfg(feature = "redis")]
 pub(crate) mod redis;
+#[cfg(any(feature = "mongodb", feature = "redis"))]
+mod sightings;
 #[cfg(feature = "sqlite")]
 pub(crate) mod sqlite;
 mod work;

@@ -9,6 +9,8 @@ mod commands;
 #[cfg(all(feature = "cli", target_os = "linux"))]
 mod contention;
 #[cfg(all(feature = "cli", target_os = "linux"))]
+mod data_loss;
+#[cfg(all(feature = "cli", target_os = "linux"))]
 mod holds;
 #[cfg(feature = "mongodb")]
 mod mongodb;

@@ -188,7 +188,7 @@ async fn many_calls_at_once_succeed_on_a_slow_server_and_do_not_prolong_an_outag
         let stream = StreamName::new(stream).unwrap();
         locks.try_acquire(&stream, &instance("standby"), ttl).await
     };
-    let standbys = || join_all((0..60).map(|_| acquire("orders")));
+    let standbys = |stream| join_all((0..60).map(move |_| acquire(stream)));
 
     // Together, the standbys need longer than a call may take.
     slow_down(100).await;
@@ -197,7 +197,7 @@ async fn many_calls_at_once_succeed_on_a_slow_server_and_do_not_prolong_an_outag
         locks.renew(&orders(), &leader, ttl).await
     };
     let (first, refusals, last, renewed) =
-        tokio::join!(biased; acquire("first"), standbys(), acquire("last"), renew);
+        tokio::join!(biased; acquire("first"), standbys("orders"), acquire("last"), renew);
     renewed.unwrap();
     for refusal in refusals {
         assert!(matches!(refusal, Err(LockError::Held { .. })), "{refusal:?}");
@@ -208,7 +208,8 @@ async fn many_calls_at_once_succeed_on_a_slow_server_and_do_not_prolong_an_outag
     // The server must still be silent if a stall delays their timeout of 5 s.
     slow_down(9000).await;
     let renew = async || locks.renew(&orders(), &leader, ttl).await;
-    let calls = join(standbys(), join_all((0..300).map(|_| renew())));
+    // Standbys that know the leader would only read.
+    let calls = join(standbys("unknown"), join_all((0..300).map(|_| renew())));
     let (acquisitions, renewals) = timeout(LIMIT, calls).await.unwrap();
     for answer in acquisitions.into_iter().chain(renewals) {
         assert!(matches!(answer, Err(LockError::Unknown(_))), "{answer:?}");

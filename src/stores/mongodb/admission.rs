@@ -5,31 +5,33 @@
 //! - An acquisition would wait behind all standbys for each of its three writes, so its lock would expire before it has a token.
 //!
 //! Here, a call waits only once, before its first timeout starts. Acquisitions get only half of the pool, and renewals overtake them.
+//! After a timeout, acquisitions start slowly, as TCP does: on a busy server, fifty would all time out again, and the renewals with them.
 
 use std::{
+    iter,
     pin::pin,
     sync::{
         Arc, Mutex,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use mongodb::event::cmap::CmapEvent;
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
-    time::timeout,
+    time::{Instant, timeout},
 };
 
 use super::{connection::LIMIT, pool::Pool};
-use crate::support::{
-    mutex::lock,
-    runtime::{return_after, runtime},
-};
+use crate::support::{mutex::lock, runtime::runtime};
 
-/// After timeouts, as few as this many acquisitions run at once, for [`BACKOFF`]. On a busy server, fifty would all time out again.
-const ACQUISITIONS_MIN: u16 = 5;
-const BACKOFF: Duration = Duration::from_secs(30);
+/// A slow start begins with this many acquisitions at once. With one, a single record that hangs would hold up all streams.
+const ACQUISITIONS_MIN: usize = 2;
+/// A write that takes no longer than this has not waited in a queue that matters.
+const QUICK: Duration = Duration::from_secs(1);
+/// A slow start ends after this long without a late write.
+const SLOW_START_MEMORY: Duration = Duration::from_secs(30);
 
 pub(super) type Permit = OwnedSemaphorePermit;
 
@@ -38,11 +40,19 @@ pub(super) struct Admission {
     acquisitions: Arc<Semaphore>,
     /// Only one acquisition at a time waits among the other calls, so that renewals also overtake while the pool is small.
     next_acquisition: Semaphore,
-    /// How many more permits of acquisitions may be withheld.
-    spare: Arc<Semaphore>,
+    withheld_max: usize,
+    slow_start: Mutex<Option<SlowStart>>,
     pool: Mutex<Pool>,
     /// How many requests have succeeded.
     answers: AtomicU64,
+}
+
+struct SlowStart {
+    /// The permits of acquisitions that nobody may use yet.
+    withheld: Vec<Permit>,
+    /// The shortest write since the timeout. It tells a server that is slow from one with a queue.
+    quickest: Duration,
+    ends: Instant,
 }
 
 impl Admission {
@@ -53,9 +63,8 @@ impl Admission {
             calls: Arc::new(Semaphore::new(pool.calls())),
             acquisitions: Arc::new(Semaphore::new((pool_size / 2).into())),
             next_acquisition: Semaphore::new(1),
-            spare: Arc::new(Semaphore::new(
-                (pool_size / 2).saturating_sub(ACQUISITIONS_MIN).into(),
-            )),
+            withheld_max: usize::from(pool_size / 2).saturating_sub(ACQUISITIONS_MIN),
+            slow_start: Mutex::new(None),
             pool: Mutex::new(pool),
             answers: AtomicU64::new(0),
         }
@@ -67,6 +76,7 @@ impl Admission {
 
     /// Returns the permit of an acquisition, and that of its call.
     pub(super) async fn admit_acquisition(&self) -> Option<(Permit, Permit)> {
+        lock(&self.slow_start).take_if(|start| start.ends <= Instant::now());
         self.wait(async {
             let acquisition = take(&self.acquisitions).await?;
             let _next = self.next_acquisition.acquire().await.ok()?;
@@ -79,10 +89,29 @@ impl Admission {
         self.calls.available_permits() == 0 || self.acquisitions.available_permits() == 0
     }
 
-    /// Keeps the permit of an unanswered acquisition for [`BACKOFF`], so that fewer run at once.
-    pub(super) fn withhold(&self, permit: Permit) {
-        if let Ok(spare) = Arc::clone(&self.spare).try_acquire_owned() {
-            return_after((spare, permit), BACKOFF);
+    /// Begins a slow start after an unanswered acquisition. Withholds its permit, and all that are not in use.
+    pub(super) fn start_slowly(&self, permit: Permit) {
+        let mut start = lock(&self.slow_start);
+        let mut withheld = start.take().map(|start| start.withheld).unwrap_or_default();
+        let unused = iter::from_fn(|| Arc::clone(&self.acquisitions).try_acquire_owned().ok());
+        let room = self.withheld_max - withheld.len();
+        withheld.extend(iter::once(permit).chain(unused).take(room));
+        *start = Some(SlowStart {
+            withheld,
+            quickest: Duration::MAX,
+            ends: Instant::now() + SLOW_START_MEMORY,
+        });
+    }
+
+    /// Allows one more acquisition at once, unless this write has waited behind others.
+    pub(super) fn count_write(&self, latency: Duration) {
+        if let Some(start) = &mut *lock(&self.slow_start) {
+            start.quickest = start.quickest.min(latency);
+            if latency <= QUICK.max(start.quickest * 3 / 2) {
+                start.withheld.pop();
+            } else {
+                start.ends = Instant::now() + SLOW_START_MEMORY;
+            }
         }
     }
 
@@ -107,7 +136,7 @@ impl Admission {
     pub(super) fn observe(&self, event: CmapEvent) {
         let mut pool = lock(&self.pool);
         let before = pool.calls();
-        pool.observe(event, Instant::now());
+        pool.observe(event, Instant::now().into_std());
         self.calls.add_permits(pool.calls().saturating_sub(before));
         let surplus = before.saturating_sub(pool.calls());
         // Permits that are in use are removed when their calls, and those that already wait, have ended.
@@ -157,14 +186,17 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn after_timeouts_few_acquisitions_run_at_once_for_a_while() {
-        for (pool_size, fewest, usual) in [(100, 5, 50), (3, 1, 1)] {
+    async fn after_a_timeout_acquisitions_start_slowly_and_stop_growing_in_a_queue() {
+        for (pool_size, fewest, grown, usual) in [(100, 2, 5, 50), (3, 1, 1, 1)] {
             let admission = Admission::new(pool_size, 50);
-            for _ in 0..100 {
-                admission.withhold(admission.admit_acquisition().await.unwrap().0);
-            }
+            admission.start_slowly(admission.admit_acquisition().await.unwrap().0);
             assert_eq!(admission.acquisitions.available_permits(), fewest);
-            sleep(BACKOFF * 2).await;
+            for millis in [2000, 3000, 3100, 100, 1100, 2000] {
+                admission.count_write(Duration::from_millis(millis));
+            }
+            assert_eq!(admission.acquisitions.available_permits(), grown);
+            sleep(SLOW_START_MEMORY).await;
+            admission.admit_acquisition().await.unwrap();
             assert_eq!(admission.acquisitions.available_permits(), usual);
         }
     }

@@ -259,6 +259,7 @@ async fn watch_releases(locks: Collection<Document>, standbys: Arc<Standbys>) {
             Ok(mut events) => {
                 while let Some(Ok(event)) = events.next().await {
                     if let Ok(stream) = event.document_key.unwrap_or_default().get_str("_id") {
+                        standbys.sightings.forget(stream);
                         standbys.tell(stream, None);
                     }
                 }

@@ -85,10 +85,7 @@ impl Backend for MongoLockService {
     }
 
     async fn has_stream(&self, stream: &StreamName) -> Result<bool, LockError> {
-        let token = self
-            .connection
-            .call(|store| store.tokens.find_one(doc! { "_id": stream.as_str() }));
-        Ok(token.await?.is_some() || self.unreleased(stream).await?.is_some())
+        Ok(self.last_token(stream).await?.is_some() || self.unreleased(stream).await?.is_some())
     }
 
     async fn record_with_work(

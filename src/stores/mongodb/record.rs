@@ -5,7 +5,7 @@ use mongodb::bson::{Bson, Document, doc};
 use super::{connection::LIMIT, work};
 use crate::{
     lock::{FencingToken, Grant, InstanceId, LockState, StreamName, Ttl},
-    stores::{micros, millis, time, work::Entry},
+    stores::{micros, millis, sightings::LastWrite, time, work::Entry},
 };
 
 pub(crate) const LOCKS: &str = "_fw_locks";
@@ -61,13 +61,13 @@ impl Claim {
             "token": keep("$leasewarden.token", Bson::Null),
         };
         ours.extend(work);
-        // Take a free lock only for the time limit of one write. The write that adds the token extends it to `whole_ttl`, and nobody leads
-        // before that. If the caller has given up, for example because this request arrives after its release, no token follows, and the
+        // Take a free lock only for the time limits of the two writes that follow. The last one adds the token and renews the lock, and
+        // nobody leads before that. If the caller has given up, for example because this request arrives after its release, no token follows, and the
         // record must not block others for a whole TTL. The record of our own earlier attempt without a token counts as free.
         let ttl = self.ttl.as_duration();
         let lacks_token = doc! { "$and": [is_ours, { "$not": ["$leasewarden.token"] }] };
         let is_free = doc! { "$or": [is_over(), lacks_token] };
-        let lasts = doc! { "$cond": [is_free.clone(), millis(ttl.min(LIMIT)), millis(ttl)] };
+        let lasts = doc! { "$cond": [is_free.clone(), millis(ttl.min(LIMIT * 2)), millis(ttl)] };
         let record = doc! {
             "_id": "$_id",
             "instanceId": { "$literal": self.instance.as_str() },
@@ -79,9 +79,14 @@ impl Claim {
         doc! { "$replaceWith": { "$cond": [is_granted, record, "$$ROOT"] } }
     }
 
-    /// The value of `expiresAt` in the write that adds the token.
-    pub(super) fn whole_ttl(&self) -> Document {
-        doc! { "$max": ["$expiresAt", { "$add": ["$acquiredAt", millis(self.ttl.as_duration())] }] }
+    /// The fields of the write that adds the token, and renews the lock for `grant`. It keeps `sent`, because a release that began after
+    /// the first write must still delete the record.
+    pub(super) fn completion(&self, grant: &Grant) -> Document {
+        doc! {
+            "expiresAt": { "$add": ["$$NOW", millis(self.ttl.as_duration())] },
+            "leasewarden.token": grant.token.map(FencingToken::get),
+            "leasewarden.validUntil": micros(grant.valid_until),
+        }
     }
 
     /// Whether the record was written by this request.
@@ -143,6 +148,11 @@ pub(super) fn token(lock: &Document) -> Option<FencingToken> {
     let ours = lock.get_document("leasewarden").ok()?;
     let is_ours = ours.get_str("instanceId").ok() == lock.get_str("instanceId").ok();
     FencingToken::new(ours.get_i64("token").ok().filter(|_| is_ours)?)
+}
+
+pub(super) fn last_write(lock: &Document) -> LastWrite {
+    let field = |name| lock.get_document("leasewarden").ok()?.get_i64(name).ok();
+    field("sent").zip(field("validUntil")).unwrap_or_default()
 }
 
 pub(super) fn holder(lock: &Document) -> String {

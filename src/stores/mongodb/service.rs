@@ -1,6 +1,6 @@
 //! Acquires, renews and releases locks.
 
-use std::{fmt, pin::pin, sync::Arc};
+use std::{fmt, pin::pin, sync::Arc, time::Instant};
 
 use futures_util::TryStreamExt;
 use mongodb::{
@@ -93,7 +93,17 @@ impl MongoLockService {
         let lock = self
             .connection
             .call(|store| async { store.locks.aggregate(read).await?.try_next().await });
-        Ok(lock.await?.as_ref().map(work::stored))
+        let lock = lock
+            .await?
+            .inspect(|lock| self.connection.standbys.see(stream.as_str(), lock));
+        Ok(lock.as_ref().map(work::stored))
+    }
+
+    /// The last fencing token of the stream. One that somebody has set in the shell is no integer, and counts as the highest.
+    pub(super) async fn last_token(&self, stream: &StreamName) -> Result<Option<i64>, LockError> {
+        let read = doc! { "_id": stream.as_str() };
+        let token = self.connection.call(|store| store.tokens.find_one(read)).await?;
+        Ok(token.map(|token| token.get_i64("token").unwrap_or(i64::MAX)))
     }
 
     /// Releases the lock that matches the filter `lock`, on behalf of its holder. Returns whether there was one.
@@ -104,6 +114,14 @@ impl MongoLockService {
     }
 
     async fn acquire(&self, request: &LockRequest<'_>) -> Result<Grant, LockError> {
+        let (stream, sightings) = (request.stream, &self.connection.standbys.sightings);
+        let look = async {
+            if self.unreleased(stream).await?.is_none() {
+                sightings.see_free(stream.as_str(), self.last_token(stream).await?.unwrap_or(0));
+            }
+            Ok(())
+        };
+        sightings.admit(request, look).await?;
         if self.connection.admission.is_full() {
             log_wait(request.stream, "all connections to MongoDB are in use");
         }
@@ -123,7 +141,7 @@ impl MongoLockService {
                 Err(_) => sending.await,
             };
             if matches!(answer, Err(LockError::Unknown(_))) {
-                service.connection.admission.withhold(acquisition_permit);
+                service.connection.admission.start_slowly(acquisition_permit);
             }
             answer
         })
@@ -139,6 +157,10 @@ impl MongoLockService {
     async fn free(&self, request: &LockRequest<'_>) -> Result<(), LockError> {
         // Wait for our earlier acquisitions first. A release leaves no record that could refuse one that arrives after it.
         let (stream, instance, now) = (request.stream, request.instance, SystemClock.now());
+        self.connection
+            .standbys
+            .sightings
+            .see_release(stream.as_str(), instance.as_str());
         let is_earlier =
             |claim: &Claim| claim.stream == *stream && claim.instance == *instance && claim.grant.sent <= now;
         let mut acquisitions = self.acquisitions.subscribe();
@@ -165,18 +187,22 @@ impl MongoLockService {
     }
 
     async fn send(&self, permit: Permit, claim: &Claim, only_renews: bool) -> Result<Grant, LockError> {
-        let (lock, token) = write(&self.connection, &permit, claim, only_renews).await?;
+        let (lock, grant) = write(&self.connection, &permit, claim, only_renews).await?;
         let Some(lock) = lock else {
             return Err(LockError::NotHeld(NotHeld::Released));
         };
-        if token.is_some() && SystemClock.now() < claim.grant.valid_until {
-            return Ok(Grant { token, ..claim.grant });
+        if let Some(grant) = grant.filter(|grant| SystemClock.now() < grant.valid_until) {
+            return Ok(grant);
         }
         Err(if claim.is_granted(&lock) || claim.is_late(&lock) {
             LockError::Unknown("MongoDB answered too late".to_owned())
         } else if holder(&lock) == claim.instance.as_str() {
             LockError::NotHeld(NotHeld::Expired)
         } else {
+            // A renewal is also refused by a lock that has expired.
+            if !only_renews {
+                self.connection.standbys.see(claim.stream.as_str(), &lock);
+            }
             LockError::Held {
                 holder: holder(&lock),
                 acquired_at: date(&lock, "acquiredAt"),
@@ -195,24 +221,26 @@ async fn detached<T: Send + 'static>(
     answer.map_err(|error| LockError::Unknown(error.to_string()))?
 }
 
-/// Returns the record, and the token if the claim is granted. Each write has its own time limit, because the driver takes a connection anew
+/// Returns the record, and the grant if there is one. Each write has its own time limit, because the driver takes a connection anew
 /// for each, and may have to wait for the server to admit it.
 async fn write(
     connection: &Arc<Connection>,
     permit: &Permit,
     claim: &Claim,
     only_renews: bool,
-) -> Result<(Option<Document>, Option<FencingToken>), LockError> {
+) -> Result<(Option<Document>, Option<Grant>), LockError> {
     let stream = claim.stream.as_str();
     let (record, change) = (doc! { "_id": stream }, claim.change(only_renews));
+    let sent = Instant::now();
     let lock = connection
         .call_with(permit, |store| update(&store.locks, record, change, !only_renews))
         .await?;
+    connection.admission.count_write(sent.elapsed());
     let Some(acquired) = lock.as_ref().filter(|lock| claim.is_granted(lock)) else {
         return Ok((lock, None));
     };
-    if let Some(token) = token(acquired) {
-        return Ok((lock, Some(token)));
+    if let token @ Some(_) = token(acquired) {
+        return Ok((lock, Some(Grant { token, ..claim.grant })));
     }
     // The token is created only now, so it is higher than those of all earlier holders. It counts only if this instance still has the lock,
     // because the next holder may already have a lower one. That is why an acquisition takes three writes.
@@ -225,7 +253,10 @@ async fn write(
         drawn
     });
     let drawn = drawn.await?.unwrap_or_default();
-    let mut keep = doc! { "leasewarden.token": drawn.get_i64("token").ok(), "expiresAt": claim.whole_ttl() };
+    // The grant counts from the last write. On a slow server, the earlier ones would otherwise use it up.
+    let drawn_token = drawn.get_i64("token").ok().and_then(FencingToken::new);
+    let grant = Grant::new(SystemClock.now(), claim.ttl, drawn_token);
+    let mut keep = claim.completion(&grant);
     let goes_on = claim.entry.as_ref().is_some_and(|entry| !entry.ends_failures);
     if let Some(earlier) = work::carried(&drawn).filter(|_| goes_on) {
         keep.insert("leasewarden.earlier", earlier);
@@ -234,7 +265,7 @@ async fn write(
     let kept = connection
         .call_with(permit, |store| update(&store.locks, claim.record(), keep, false))
         .await?;
-    Ok((lock, kept.as_ref().and_then(token)))
+    Ok((lock, kept.as_ref().and_then(token).map(|_| grant)))
 }
 
 /// Deletes the record that matches `lock`, and returns whether there was one. That takes one request, unless there are failures to keep.

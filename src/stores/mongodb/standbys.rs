@@ -7,7 +7,10 @@ use std::{
 };
 
 use futures_util::TryStreamExt;
-use mongodb::{bson::doc, error::Error};
+use mongodb::{
+    bson::{Document, doc},
+    error::Error,
+};
 use tokio::{
     sync::watch,
     time::{Instant, sleep_until},
@@ -16,10 +19,12 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     connection::{Connection, Store},
-    record::{holder, is_over},
+    record::{holder, is_over, last_write},
+    work::stored,
 };
 use crate::{
     lock::StreamName,
+    stores::sightings::Sightings,
     support::{
         mutex::lock,
         request_log::{Subject, logged},
@@ -37,6 +42,7 @@ type Holder = Option<String>;
 pub(super) struct Standbys {
     /// One channel for each stream name.
     holders: Mutex<HashMap<String, watch::Sender<Holder>>>,
+    pub(super) sightings: Sightings,
     polling: Once,
     /// Cancelled when the first standby waits. Until then, nobody needs a change stream.
     pub(super) exist: CancellationToken,
@@ -46,9 +52,15 @@ impl Standbys {
     pub(super) fn new() -> Self {
         Self {
             holders: Mutex::default(),
+            sightings: Sightings::default(),
             polling: Once::new(),
             exist: CancellationToken::new(),
         }
+    }
+
+    /// Remembers the leader of a lock that a request has returned.
+    pub(super) fn see(&self, stream: &str, lock: &Document) {
+        self.sightings.see(stream, &stored(lock), last_write(lock));
     }
 
     pub(super) fn tell(&self, stream: &str, holder: Holder) {
@@ -90,25 +102,27 @@ async fn poll(connection: Weak<Connection>) {
         };
         for streams in connection.standbys.streams().chunks(BATCH.into()) {
             // After an error, all locks look free. So each standby asks for itself, and reports what is wrong.
-            let read = connection.call(|store| read_holders(store, streams));
+            let read = connection.call(|store| read_held(store, streams));
             let mut held = logged(Subject::Stream, "*", "poll", read)
                 .await
                 .unwrap_or_default();
             for stream in streams {
-                connection.standbys.tell(stream, held.remove(stream));
+                let lock = held
+                    .remove(stream)
+                    .inspect(|lock| connection.standbys.see(stream, lock));
+                connection.standbys.tell(stream, lock.as_ref().map(holder));
             }
         }
     }
 }
 
-/// The holder of each lock that has not expired by the server's clock.
-async fn read_holders(store: &Store, streams: &[String]) -> Result<HashMap<String, String>, Error> {
+/// Each lock that has not expired by the server's clock.
+async fn read_held(store: &Store, streams: &[String]) -> Result<HashMap<String, Document>, Error> {
     let held = doc! { "_id": { "$in": streams }, "$expr": { "$not": [is_over()] } };
-    let locks = store.locks.find(held).projection(doc! { "instanceId": 1 });
     // Ask for all locks in one batch. By default, more than 101 locks would take a second request.
-    let locks = locks.batch_size(u32::from(BATCH) + 1).await?;
+    let locks = store.locks.find(held).batch_size(u32::from(BATCH) + 1).await?;
     locks
-        .map_ok(|lock| (lock.get_str("_id").unwrap_or_default().to_owned(), holder(&lock)))
+        .map_ok(|lock| (lock.get_str("_id").unwrap_or_default().to_owned(), lock))
         .try_collect()
         .await
 }

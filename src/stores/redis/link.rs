@@ -21,7 +21,7 @@ use super::{
     topology::{Topology, announced_by},
     url::{Address, Kind, Url},
 };
-use crate::{LockError, support::runtime::runtime};
+use crate::{LockError, stores::sightings::Sightings, support::runtime::runtime};
 
 /// The timeout of a whole call: finding the master, connecting, redirections and the reply.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -49,6 +49,7 @@ pub(crate) struct Link {
     discovered: Cached<()>,
     /// Broadcasts the keys of locks that may be free now.
     pub(super) freed: broadcast::Sender<String>,
+    pub(super) sightings: Arc<Sightings>,
 }
 
 struct Peers {
@@ -62,6 +63,8 @@ impl Link {
     pub(super) fn new(url: Url, prefix: &str) -> Arc<Self> {
         let (freed, failover) = (broadcast::channel(64).0, Arc::new(Notify::new()));
         let (tell_freed, tell_failover) = (freed.clone(), Arc::clone(&failover));
+        let sightings = Arc::<Sightings>::default();
+        let (tell_sightings, lock_prefix) = (Arc::clone(&sightings), prefix.to_owned());
         let is_sentinel = matches!(url.kind, Kind::Sentinel(_));
         let masters = Settings {
             login: url.login.clone(),
@@ -71,6 +74,9 @@ impl Link {
             // We publish releases to the first channel. The second one has the server's keyspace notifications, if it sends them.
             patterns: vec![pattern(prefix), format!("__keyspace@*__:{}", pattern(prefix))],
             on_message: Arc::new(move |message| {
+                if let Some(stream) = message.get_channel_name().strip_prefix(&lock_prefix) {
+                    tell_sightings.see_release(stream, &String::from_utf8_lossy(message.get_payload_bytes()));
+                }
                 if let Some(key) = freed_key(&message) {
                     // This fails if no standby waits, and then nobody needs the message.
                     let _ = tell_freed.send(key.to_owned());
@@ -99,6 +105,7 @@ impl Link {
             topology: watch::Sender::default(),
             discovered: Cached::default(),
             freed,
+            sightings,
         });
         if is_sentinel {
             runtime().spawn(follow_sentinels(Arc::downgrade(&link), failover));

@@ -70,6 +70,11 @@ local function keep_work(last_token, last_holder)
     end
 end
 
+-- Tells the standbys that the work of `instance` has ended. Without the permission to publish, they notice that a little later.
+local function announce_end()
+    redis.pcall('PUBLISH', lock_key, instance)
+end
+
 if action == 'release' then
     local seen_expiry = ARGV[6]
     if seen_expiry and (record.instanceId ~= instance or (record.expiresAt or '0') ~= seen_expiry) then
@@ -77,8 +82,10 @@ if action == 'release' then
     end
     if record.instanceId == instance then
         redis.call('DEL', lock_key)
-        -- This fails if the user has no permission to publish. Standbys then notice the release a little later.
-        redis.pcall('PUBLISH', lock_key, 'released')
+    end
+    -- If Redis has lost the lock, the standbys still wait for its holder.
+    if record.instanceId == instance or not is_held then
+        announce_end()
     end
     if own.instanceId == instance then
         pcall(keep_work, own.token, instance)
@@ -123,6 +130,9 @@ if action ~= 'read' and (not is_held or record.instanceId == instance) then
         pcall(keep_work, last_token, last_holder)
         -- The hold of a job must stay on record, even if its holder crashes.
         forget_a_day_after(math.max(now + ttl, tonumber(entry:match('"hold_until\\":(%d+)')) or 0))
+        if entry:find('"isHold":true', 1, true) then
+            announce_end()
+        end
         record, is_ours = own, true
     end
 end
@@ -134,5 +144,6 @@ return {
     record.acquiredAt or '0',
     record.expiresAt or '0',
     is_ours and own.token or '0',
-    action == 'read' and own.work or '',
+    not is_granted and own.work or '',
+    {own.sent or '0', own.validUntil or '0'},
 }

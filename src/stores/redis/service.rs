@@ -19,7 +19,7 @@ use crate::{
         Clock, FencingToken, Grant, InstanceId, LockError, LockRequest, LockService, LockState, Moment,
         NotHeld, Operation, StreamName, SystemClock, Ttl, lock_service,
     },
-    stores::{StoredLock, micros, time, work::Entry},
+    stores::{StoredLock, micros, sightings::LastWrite, time, work::Entry},
     support::telemetry::LOCK,
 };
 
@@ -153,13 +153,19 @@ impl RedisLockService {
 
     /// Reads the lock, even if it has expired or was released.
     pub(crate) async fn stored(&self, stream: &StreamName) -> Result<Option<StoredLock>, LockError> {
-        let (_, is_held, holder, acquired_at, expires_at, token, work): Answer =
-            self.run("read", stream, "", SystemClock.now(), "").await?;
+        let answer = self.run("read", stream, "", SystemClock.now(), "").await?;
+        Ok(self.learn(stream, answer))
+    }
+
+    /// Returns the lock that a read or a refusal shows, and remembers its leader.
+    fn learn(&self, stream: &StreamName, answer: Answer) -> Option<StoredLock> {
+        let (_, is_held, holder, acquired_at, expires_at, token, work, last_write) = answer;
         let field = WorkField::read(&work, token);
         if holder.is_empty() {
-            return Ok(field.map(WorkField::released));
+            self.link.sightings.see_free(stream.as_str(), token);
+            return field.map(WorkField::released);
         }
-        Ok(Some(StoredLock {
+        let lock = StoredLock {
             state: LockState {
                 holder,
                 acquired_at: time(acquired_at),
@@ -169,17 +175,23 @@ impl RedisLockService {
             },
             is_released: false,
             work: field.and_then(|field| field.work()),
-        }))
+        };
+        self.link.sightings.see(stream.as_str(), &lock, last_write);
+        Some(lock)
     }
 
     /// Whether the lock is held, or Redis still has its last token.
     pub(super) async fn has_trace(&self, stream: &StreamName) -> Result<bool, LockError> {
-        let (_, is_held, _, _, _, token, _): Answer =
+        let (_, is_held, _, _, _, token, ..): Answer =
             self.run("read", stream, "", SystemClock.now(), "").await?;
         Ok(is_held || token > 0)
     }
 
     async fn claim(&self, request: &LockRequest<'_>, entry: &str) -> Result<Grant, LockError> {
+        if request.operation == Operation::Acquire {
+            let look = self.stored(request.stream);
+            self.link.sightings.admit(request, look).await?;
+        }
         let (instance, ttl, sent) = (request.instance, request.ttl, SystemClock.now());
         let more = (
             entry,
@@ -191,27 +203,26 @@ impl RedisLockService {
         let answer: Answer = self
             .run(action, request.stream, instance.as_str(), sent, more)
             .await?;
-        let (is_granted, is_held, holder, acquired_at, expires_at, token, _) = answer;
-        if is_granted {
+        if let (true, _, _, _, _, token, ..) = answer {
             return Ok(Grant::new(sent, ttl, FencingToken::new(token)));
         }
-        Err(if holder == instance.as_str() {
-            LockError::NotHeld(NotHeld::Expired)
-        } else if is_held {
-            LockError::Held {
-                holder,
-                acquired_at: time(acquired_at),
-                expires_at: time(expires_at),
-            }
-        } else {
-            LockError::NotHeld(NotHeld::Released)
-        })
+        Err(
+            match self.learn(request.stream, answer).and_then(StoredLock::record) {
+                Some(lock) if lock.holder == instance.as_str() => LockError::NotHeld(NotHeld::Expired),
+                Some(lock) if !lock.expired => LockError::Held {
+                    holder: lock.holder,
+                    acquired_at: lock.acquired_at,
+                    expires_at: lock.expires_at,
+                },
+                _ => LockError::NotHeld(NotHeld::Released),
+            },
+        )
     }
 }
 
 /// The reply of the script: whether it granted the lock, whether the lock was held before, and the record. The record's holder is empty if
-/// the lock is free. Only a read gets the field `work`.
-type Answer = (bool, bool, String, i64, i64, i64, Vec<u8>);
+/// the lock is free. A grant comes without the field `work`.
+type Answer = (bool, bool, String, i64, i64, i64, Vec<u8>, LastWrite);
 
 /// Waits until `freed` names this lock. A server may send no notifications, so a standby asks again after a second anyway.
 async fn wait_for_release(mut freed: broadcast::Receiver<String>, lock: &str) {
@@ -229,6 +240,7 @@ lock_service!(
                 return self.claim(&request, &entry).await.map(Some);
             }
             let (stream, instance) = (request.stream, request.instance.as_str());
+            self.link.sightings.see_release(stream.as_str(), instance);
             self.run::<()>("release", stream, instance, SystemClock.now(), entry)
                 .await?;
             Ok(None)
