@@ -204,6 +204,7 @@ test-release:
 # The stories spend most of their time in the dependencies, so optimizing those too is quicker than running them as they are.
 test-recovery:
 	LEASEWARDEN_TEST_RECOVERIES=500 cargo test --locked --release --lib -- --nocapture lease::tests::recovery::long::leaders_come_back_
+	LEASEWARDEN_TEST_STORIES=24 hack/test.sh all --test stores --no-capture long::recovery::
 
 test-bare:
 	hack/bare.sh make demo test

@@ -40,6 +40,7 @@ mod long {
     mod jobs;
     mod mongodb_in_production;
     mod moving;
+    mod recovery;
     mod restarts;
 }
 

@@ -1,7 +1,10 @@
-//! A network that can deliver requests late, and that keeps what it has carried.
+//! A network that can deliver requests late or make a server seem busy, and that keeps what it has carried.
 
 use std::{
-    sync::{Arc, Mutex},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicU16, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -12,24 +15,54 @@ use tokio::{
         TcpListener, TcpStream,
         tcp::{OwnedReadHalf, OwnedWriteHalf},
     },
-    sync::watch,
-    time::sleep,
+    sync::{mpsc, watch},
+    time::{Instant, sleep, sleep_until},
 };
 
 use crate::{call, eventually, instance, orders};
+
+/// The commands with which we write to Redis and MongoDB, as they appear in a request.
+const WRITES: [&str; 3] = ["\r\nEVAL", "\x02findAndModify\0", "\x02delete\0"];
+
+/// How busy the server seems.
+#[derive(Debug, Default, Clone, Copy)]
+pub(crate) struct Load {
+    /// The server handles one write after another, each for this long, even if its client has gone.
+    pub per_write: Duration,
+    /// Each write takes this much longer, and delays no other one.
+    pub write_latency: Duration,
+}
 
 /// Decides when data goes on in one direction.
 #[derive(Default)]
 struct Gate {
     is_cut: watch::Sender<bool>,
-    latency: Mutex<Option<Duration>>,
+    latency: Mutex<Duration>,
+    load: Mutex<Load>,
+    busy_until: Mutex<Option<Instant>>,
     /// The next request with this text waits for `true`.
     late: Mutex<Option<(String, watch::Receiver<bool>)>>,
+}
+
+impl Gate {
+    /// When the server gets this data.
+    fn arrival(&self, data: &str) -> Instant {
+        let sent = Instant::now() + *self.latency.lock().unwrap();
+        let writes: usize = WRITES.iter().map(|write| data.matches(write).count()).sum();
+        if writes == 0 {
+            return sent;
+        }
+        let (load, mut busy_until) = (*self.load.lock().unwrap(), self.busy_until.lock().unwrap());
+        let done = busy_until.unwrap_or(sent).max(sent) + load.per_write * writes as u32;
+        *busy_until.insert(done) + load.write_latency
+    }
 }
 
 /// Forwards connections to a server on this machine.
 pub(crate) struct Network {
     pub port: u16,
+    #[cfg_attr(not(all(feature = "cli", target_os = "linux")), allow(dead_code))]
+    server: Arc<AtomicU16>,
     requests: Arc<Gate>,
     /// The requests, and the replies.
     #[cfg_attr(not(target_os = "linux"), allow(dead_code))]
@@ -44,9 +77,11 @@ impl Network {
         let gate = Arc::clone(&requests);
         let carried = [Arc::default(), Arc::default()];
         let [sent, received] = carried.clone();
+        let server = Arc::new(AtomicU16::new(server));
+        let target = Arc::clone(&server);
         tokio::spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
-                let Ok(server) = TcpStream::connect(("127.0.0.1", server)).await else {
+                let Ok(server) = TcpStream::connect(("127.0.0.1", target.load(Relaxed))).await else {
                     continue;
                 };
                 let (requests, to_client) = client.into_split();
@@ -57,6 +92,7 @@ impl Network {
         });
         Self {
             port,
+            server,
             requests,
             carried,
         }
@@ -87,7 +123,18 @@ impl Network {
     /// Makes each round trip this much longer.
     #[cfg(all(feature = "cli", target_os = "linux"))]
     pub(crate) fn slow_down(&self, latency: Duration) {
-        *self.requests.latency.lock().unwrap() = Some(latency);
+        *self.requests.latency.lock().unwrap() = latency;
+    }
+
+    #[cfg(all(feature = "cli", target_os = "linux"))]
+    pub(crate) fn load(&self, load: Load) {
+        *self.requests.load.lock().unwrap() = load;
+    }
+
+    /// Sends new connections to another server.
+    #[cfg(all(feature = "cli", target_os = "linux"))]
+    pub(crate) fn redirect(&self, server: u16) {
+        self.server.store(server, Relaxed);
     }
 
     /// Keeps the next request about this stream, and all after it on its connection, until the returned sender sends `true`. Delaying the
@@ -105,6 +152,18 @@ async fn forward(
     gate: Arc<Gate>,
     carried: Arc<Mutex<Vec<u8>>>,
 ) {
+    // Redis gets many requests on one connection, and their delays must not add up.
+    let (send, mut under_way) = mpsc::unbounded_channel::<(Instant, Vec<u8>)>();
+    tokio::spawn(async move {
+        while let Some((arrival, data)) = under_way.recv().await {
+            if arrival > Instant::now() {
+                sleep_until(arrival).await;
+            }
+            if to.write_all(&data).await.is_err() {
+                return;
+            }
+        }
+    });
     let mut buffer = vec![0; 1 << 16];
     while let Ok(length @ 1..) = from.read(&mut buffer).await {
         carried.lock().unwrap().extend(&buffer[..length]);
@@ -119,12 +178,10 @@ async fn forward(
         {
             return;
         }
-        let latency = *gate.latency.lock().unwrap();
-        if let Some(latency) = latency {
-            sleep(latency).await;
-        }
         if gate.is_cut.subscribe().wait_for(|is_cut| !is_cut).await.is_err()
-            || to.write_all(&buffer[..length]).await.is_err()
+            || send
+                .send((gate.arrival(&data), buffer[..length].to_vec()))
+                .is_err()
         {
             return;
         }
