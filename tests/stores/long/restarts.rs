@@ -1,13 +1,11 @@
 //! A restarted container frees the lock of its predecessor, and no other. No lock expires during a test.
 //!
-//! The containers are Linux namespaces with the mounts that a kubelet makes. `tests/e2e` tries a real one.
+//! The containers are only Linux namespaces. `tests/e2e` tries a real one.
 
 use std::{fs, path::PathBuf, process::Command};
 
 use leasewarden::{InstanceId, LockError, LockService};
-use leasewarden_harness::{Pid, Process, Release, Signal, Store, built, command, eventually, output};
-use rustix::process::kill_process;
-use tempfile::TempDir;
+use leasewarden_harness::{Containers, Process, Release, Store, command, eventually, output};
 
 use crate::{call, hour, instance, orders};
 
@@ -16,49 +14,28 @@ const TRY: &str = "leasewarden run orders --no-wait -- true";
 const FIRST: &str = "pod/containers/worker/0a";
 const SECOND: &str = "pod/containers/worker/0b";
 
-/// Gives the container a `/dev` of its own, and runs its script.
-const MOUNT: &str = r#"set -e
-    mount -t tmpfs tmpfs "$NODE/dev"
-    touch "$NODE/dev/null" "$NODE/dev/urandom" "$NODE/dev/termination-log"
-    mkdir "$NODE/dev/shm"
-    mount --bind /dev/null "$NODE/dev/null"
-    mount --bind /dev/urandom "$NODE/dev/urandom"
-    mount --bind "$NODE/$START" "$NODE/dev/termination-log"
-    mount --bind "$NODE/shm" "$NODE/dev/shm"
-    mount --rbind "$NODE/dev" /dev
-    exec sh -c "$0""#;
-
-/// All its containers share one `/dev/shm`, as with `hostIPC`.
 struct Node {
     store: Store,
-    folder: TempDir,
+    containers: Containers,
 }
 
 impl Node {
     fn new(store: Store) -> Self {
-        let folder = tempfile::tempdir_in("/dev/shm").unwrap();
-        for name in ["dev", "shm"] {
-            fs::create_dir(folder.path().join(name)).unwrap();
-        }
-        Self { store, folder }
+        let containers = Containers::default();
+        Self { store, containers }
     }
 
-    /// `start` is the source of the termination log. `namespaces` are options of `unshare`.
     fn command_with(&self, namespaces: &[&str], start: &str, script: &str) -> Command {
-        let log = self.folder.path().join(start);
-        fs::create_dir_all(log.parent().unwrap()).unwrap();
-        fs::write(log, "").unwrap();
-        let mut container = command("unshare");
-        container.args(["--map-root-user", "--mount"]).args(namespaces);
-        let script = script.replace("leasewarden ", &format!("{} ", built("leasewarden").display()));
-        container.args(["sh", "-c", MOUNT, &script]);
-        container.env("NODE", self.folder.path()).env("START", start);
-        self.store.configure(&mut container).env("LEASEWARDEN_TTL", "1h");
-        container
+        self.with_store(self.containers.command_with(namespaces, start, script))
     }
 
     fn command(&self, start: &str, script: &str) -> Command {
-        self.command_with(&["--pid", "--mount-proc", "--kill-child"], start, script)
+        self.with_store(self.containers.command(start, script))
+    }
+
+    fn with_store(&self, mut container: Command) -> Command {
+        self.store.configure(&mut container).env("LEASEWARDEN_TTL", "1h");
+        container
     }
 
     fn start(&self, start: &str, script: &str) -> Process {
@@ -72,16 +49,11 @@ impl Node {
     }
 
     async fn crashes(&self, start: &str, script: &str) {
-        kill(self.leader(start, script).await).await;
+        Containers::kill(self.leader(start, script).await).await;
     }
 
     async fn gets_the_lock(&self, start: &str) -> bool {
         gets_the_lock(self.command(start, TRY)).await
-    }
-
-    fn files(&self) -> Vec<PathBuf> {
-        let files = fs::read_dir(self.folder.path().join("shm")).unwrap();
-        files.map(|file| file.unwrap().path()).collect()
     }
 
     async fn holder(&self) -> String {
@@ -98,17 +70,6 @@ async fn gets_the_lock(mut container: Command) -> bool {
     output.status.success()
 }
 
-/// Kills the first process of a container. `unshare` sees its end only after that of all others.
-async fn kill(mut container: Process) {
-    let first = fs::read_to_string(format!("/proc/{0}/task/{0}/children", container.id())).unwrap();
-    kill_process(
-        Pid::from_raw(first.trim().parse().unwrap()).unwrap(),
-        Signal::KILL,
-    )
-    .unwrap();
-    container.ends().await;
-}
-
 async fn frees_the_lock_as_one_crash(store: Store) {
     let node = Node::new(store);
     node.crashes(FIRST, LEAD).await;
@@ -120,7 +81,7 @@ async fn frees_the_lock_as_one_crash(store: Store) {
         status.contains("Failed once (crashed, and its container has restarted)"),
         "{status}"
     );
-    kill(successor).await;
+    Containers::kill(successor).await;
     assert!(node.gets_the_lock("pod/containers/worker/0c").await);
     a_late_write_of_the_dead_holder_changes_nothing(&node.store).await;
 }
@@ -177,7 +138,7 @@ async fn a_standby_that_restarts_leaves_the_leader_alone() {
     let _leader = node.leader("pod/containers/other/01", LEAD).await;
     let standby = node.start(FIRST, LEAD);
     standby.logs("standing by").await;
-    kill(standby).await;
+    Containers::kill(standby).await;
     assert!(!node.gets_the_lock(SECOND).await);
 }
 
@@ -185,7 +146,7 @@ async fn a_standby_that_restarts_leaves_the_leader_alone() {
 async fn a_missing_file_proves_nothing() {
     let node = Node::new(Store::file());
     node.crashes(FIRST, LEAD).await;
-    fs::remove_file(&node.files()[0]).unwrap();
+    fs::remove_file(&node.containers.files()[0]).unwrap();
     assert!(!node.gets_the_lock(SECOND).await);
 }
 
@@ -194,7 +155,7 @@ async fn a_container_that_runs_on_beside_its_next_start_keeps_the_lock() {
     let node = Node::new(Store::file());
     let leader = node.leader(FIRST, LEAD).await;
     assert!(!node.gets_the_lock(SECOND).await);
-    kill(leader).await;
+    Containers::kill(leader).await;
     assert!(node.gets_the_lock(SECOND).await);
 }
 
@@ -206,7 +167,7 @@ async fn a_child_that_runs_on_keeps_the_lock() {
     let script = format!("leasewarden run orders -- {work}; exec sleep 1000");
     let leader = node.leader(FIRST, &script).await;
     assert!(!node.gets_the_lock(SECOND).await);
-    kill(leader).await;
+    Containers::kill(leader).await;
     assert!(node.gets_the_lock(SECOND).await);
 }
 
@@ -231,7 +192,7 @@ async fn a_shared_process_namespace_gives_no_proof() {
     let mut leader = Process::start(&mut node.command_with(&[], FIRST, &format!("exec {LEAD}")));
     leader.line().await;
     leader.kill();
-    let file = fs::File::open(&node.files()[0]).unwrap();
+    let file = fs::File::open(&node.containers.files()[0]).unwrap();
     eventually("the command has ended too", async || {
         file.try_lock_shared().is_ok()
     })
@@ -245,7 +206,7 @@ async fn each_of_several_processes_frees_its_lock() {
     let script = format!("{LEAD} & {} & wait", LEAD.replace("orders", "payments"));
     let mut leader = node.leader(FIRST, &script).await;
     leader.line().await;
-    kill(leader).await;
+    Containers::kill(leader).await;
     let script = format!("{} && {TRY}", TRY.replace("orders", "payments"));
     assert!(gets_the_lock(node.command(SECOND, &script)).await);
 }
@@ -256,7 +217,7 @@ async fn a_lock_that_must_outlast_its_container_leaves_no_file() {
         let node = Node::new(Store::file());
         node.crashes(FIRST, &LEAD.replace("orders", &format!("orders {option}")))
             .await;
-        assert_eq!(node.files(), [] as [PathBuf; 0], "{option}");
+        assert_eq!(node.containers.files(), [] as [PathBuf; 0], "{option}");
         assert!(!node.gets_the_lock(SECOND).await, "{option}");
     }
     let node = Node::new(Store::file());
@@ -269,7 +230,7 @@ async fn a_lock_that_must_outlast_its_container_leaves_no_file() {
     let mut client =
         Process::start(client.args(["--silent", "--no-buffer", "--noproxy", "*", "-XPOST", &url]));
     while !client.line().await.contains("leading") {}
-    assert_eq!(node.files(), [] as [PathBuf; 0]);
+    assert_eq!(node.containers.files(), [] as [PathBuf; 0]);
 }
 
 #[tokio::test]
@@ -306,7 +267,7 @@ async fn the_previous_release_on_kubernetes_leaves_no_proof_and_gains_as_a_stand
     let mut standby = node.start("other-pod/containers/worker/01", &old);
     standby.logs("standing by").await;
     let dead = node.holder().await;
-    kill(leader).await;
+    Containers::kill(leader).await;
     node.gets_the_lock(SECOND).await;
     assert_eq!(standby.line().await, "leads");
     assert_ne!(node.holder().await, dead);

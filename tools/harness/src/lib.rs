@@ -34,6 +34,7 @@
 
 pub mod blocking;
 mod command;
+mod containers;
 pub mod electors;
 pub mod http;
 pub mod log;
@@ -51,6 +52,7 @@ pub use rustix::process::{Pid, Signal};
 
 pub use self::{
     command::{Output, built, command, kubectl, leasewarden, output, output_within},
+    containers::Containers,
     machine::{free_port, is_alive, is_stopped, now, require},
     namespace::{Namespace, install_crd},
     process::Process,
