@@ -33,7 +33,7 @@ pub(crate) trait Admin: Send + Sync {
     /// The lock of `stream`, with what is known about its work. A store may also return a lock that has expired, or was released.
     async fn stored(&self, stream: &StreamName) -> Result<Option<StoredLock>, LockError>;
 
-    /// Each lock that is held, or whose last work has failed. Others may be included.
+    /// Each lock that is held, or whose last leader has failed or died. Others may be included.
     ///
     /// It reads them in pages, each with its own time limit, so that a long list does not delay renewals.
     async fn records(&self) -> Result<BTreeMap<StreamName, StoredLock>, LockError>;

@@ -12,7 +12,7 @@ use redis::{Cmd, FromRedisValue, InfoDict};
 
 use super::{Admin, Finding};
 use crate::{
-    lock::{Clock, LockError, LockService, LockState, StreamName, SystemClock},
+    lock::{Clock, LockError, LockService, LockState, Phase, StreamName, SystemClock, WorkRecord},
     stores::{
         RedisLockService, StoredLock,
         redis::{
@@ -37,7 +37,7 @@ static RIGHTS: Script = Script::new(include_str!("rights.lua"));
 
 pub(crate) struct RedisAdmin {
     locks: RedisLockService,
-    /// The streams that were found free and without failures, and that still have a key. Each has the time of that read.
+    /// The streams that were found free and in no need of attention, and that still have a key. Each has the time of that read.
     listed_as_free: Mutex<BTreeMap<StreamName, Instant>>,
 }
 
@@ -193,16 +193,22 @@ impl RedisAdmin {
                 .query(&key, redis::cmd("HGETALL").arg(&key))
                 .await?;
             let number = |name: &str| str::from_utf8(fields.get(name)?).ok()?.parse::<i64>().ok();
+            let work = || WorkField::read(fields.get("work")?, number("token")?)?.work();
             let is_held = number("expiresAt")
                 .and_then(time)
                 .is_some_and(|expiry| expiry > now);
-            let work = || WorkField::read(fields.get("work")?, number("token")?)?.work();
-            if !is_held && work().is_none_or(|work| work.failures == 0) {
+            let holder = fields
+                .get("instanceId")
+                .map(|holder| String::from_utf8_lossy(holder));
+            if !is_held && !needs_attention(holder.as_deref(), work().as_ref()) {
                 return Ok(None);
             }
         }
         let lock = self.locks.stored(stream).await?;
-        Ok(lock.filter(|lock| !lock.state.expired || lock.has_failures()))
+        Ok(lock.filter(|lock| {
+            let holder = (!lock.is_released).then_some(&*lock.state.holder);
+            !lock.state.expired || needs_attention(holder, lock.work.as_ref())
+        }))
     }
 
     async fn check_rights(&self) -> Vec<Finding> {
@@ -237,6 +243,12 @@ impl RedisAdmin {
             Err(error) => vec![Finding::Fix(error.to_string())],
         }
     }
+}
+
+/// Whether to list a lock that is free: its work has failed, or it has expired under a `holder` that still worked.
+fn needs_attention(holder: Option<&str>, work: Option<&WorkRecord>) -> bool {
+    let worked = |holder| matches!(Phase::of(holder, work, None), Phase::Working { .. });
+    holder.is_some_and(worked) || work.is_some_and(|work| work.failures > 0)
 }
 
 fn check_settings(master: &Address, kind: &Kind, info: &InfoDict) -> Vec<Finding> {
