@@ -80,6 +80,13 @@ async fn an_outage_shows_and_so_does_its_end() {
 
     dashboard.process.kill();
     browser
+        .value("document.querySelector('[data-filter=Paused]').click()")
+        .await;
+    browser.until(&says("stale", "not applied"), true).await;
+    browser
+        .until(&texts("#unfilter, [aria-pressed=true]"), json!([]))
+        .await;
+    browser
         .until(&says("stale", "leasewarden dashboard does not answer"), true)
         .await;
     browser.until("document.title", "Stale · Leasewarden").await;
@@ -140,9 +147,15 @@ async fn streams_that_need_attention_come_first_and_the_keyboard_reaches_all() {
         .await;
     browser.until(&texts("#loads li"), json!(["a60", "c1"])).await;
 
+    // In a taller window, the second page would fit.
+    let screen = json!({"width": 1400, "height": 400, "deviceScaleFactor": 1, "mobile": false});
+    browser.call("Emulation.setDeviceMetricsOverride", screen).await;
+    browser.until("innerHeight", 400).await;
     browser.value("document.getElementById('next').focus()").await;
     browser.press("Enter").await;
     browser.until(&texts("#found"), json!(["51–63 of 63"])).await;
+    let is_at_top = "document.getElementById('streams').getBoundingClientRect().top > 0";
+    browser.until(is_at_top, true).await;
     browser.until(&format!("{}.at(-1)", column(1)), "released").await;
     for key in ["/", "P", "a", "u"] {
         browser.press(key).await;
@@ -164,6 +177,30 @@ async fn streams_that_need_attention_come_first_and_the_keyboard_reaches_all() {
     browser
         .until("document.activeElement.dataset.open", "paused")
         .await;
+    has_no_errors(&browser);
+}
+
+#[tokio::test]
+async fn the_focus_never_passes_to_another_command() {
+    let streams = Streams::in_a_file();
+    streams.lead("orders", "a").await;
+    let dashboard = streams.dashboard(&[]).await;
+    let mut browser = Chromium::start().await;
+    browser.open(&format!("{}?open=orders", dashboard.url)).await;
+    let focus = |verb: &str| format!("document.querySelector('[data-copy*=\" {verb} \"]').focus()");
+    let count = "document.querySelectorAll('[data-copy]').length";
+    let focused = "document.activeElement.dataset.copy?.split(' ')[1] ?? document.activeElement.id";
+
+    browser.until(count, 3).await;
+    browser.value(&focus("transfer")).await;
+    streams.release("orders", "a").await;
+    browser.until(count, 2).await;
+    assert_eq!(browser.value(focused).await, "close");
+
+    browser.value(&focus("pause")).await;
+    streams.lead("orders", "b").await;
+    browser.until(count, 3).await;
+    assert_eq!(browser.value(focused).await, "pause");
     has_no_errors(&browser);
 }
 

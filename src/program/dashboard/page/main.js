@@ -26,8 +26,8 @@ const dialog = /** @type {HTMLDialogElement} */ (part("dialog"));
 let query = read().choices;
 /** @type {View | null} */
 let view = null;
-/** The stream that the request for `view` asked for. */
-let asked = "";
+/** The choices that `view` answers. They lag behind `query` while the server does not answer. */
+let asked = { ...query };
 let receivedAt = 0;
 let isCutOff = false;
 let request = new AbortController();
@@ -72,7 +72,7 @@ async function refresh() {
     timer = setTimeout(refresh, received?.age === null && received.problem === null ? 0 : INTERVAL);
     isCutOff = received === null;
     if (received !== null) {
-        [view, asked, receivedAt] = [received, query.open, Date.now()];
+        [view, asked, receivedAt] = [received, { ...query }, Date.now()];
     }
     render();
 }
@@ -82,7 +82,9 @@ function staleness() {
     const silence = view ? Date.now() - receivedAt : 0;
     const age = view && view.age !== null ? view.age + silence : null;
     if (isCutOff || silence > STALE) {
-        return { age, why: "The command leasewarden dashboard does not answer. Check that it still runs." };
+        const isApplied = query.filter === asked.filter && query.search === asked.search && query.namespace === asked.namespace;
+        const choice = isApplied ? "" : " Your filter or search is not applied yet.";
+        return { age, why: `The command leasewarden dashboard does not answer. Check that it still runs.${choice}` };
     }
     if (view?.problem) return { age, why: sentence(view.problem) };
     return age !== null && age > STALE ? { age, why: "The store is slow to answer." } : null;
@@ -118,12 +120,12 @@ function render() {
     part("board").hidden = shown.total === 0;
     part("empty").hidden = shown.total > 0 || shown.age === null;
     show(part("empty"), ...(part("empty").hidden ? [] : empty(shown)));
-    show(part("counts"), ...counts(STATES, shown, query.filter));
-    show(part("tags"), ...counts(TAGS, shown, query.filter));
+    show(part("counts"), ...counts(STATES, shown, asked.filter));
+    show(part("tags"), ...counts(TAGS, shown, asked.filter));
     show(part("loads"), ...loads(shown));
     renderNamespaces(shown);
-    part("unfilter").hidden = query.filter === "";
-    show(part("unfilter"), query.filter !== "" && `Only: ${LABELS[/** @type {State | Tag} */ (query.filter)][1]} ✕`);
+    part("unfilter").hidden = asked.filter === "";
+    show(part("unfilter"), asked.filter !== "" && `Only: ${LABELS[/** @type {State | Tag} */ (asked.filter)][1]} ✕`);
     show(part("axis"), ...axis(reach));
     show(part("streams"), ...streams.map((stream) => row(stream, shown, reach)));
     const first = page * pageSize;
@@ -135,8 +137,14 @@ function render() {
     }
     show(part("notice"), shown.notice !== null && `The timelines begin with the start of the dashboard. ${sentence(shown.notice)}`);
 
-    if (query.open !== "" && asked === query.open && shown.age !== null) {
+    if (query.open !== "" && asked.open === query.open && shown.age !== null) {
+        const command = document.activeElement?.getAttribute("data-copy");
         show(part("details"), ...(shown.open ? details(shown.open, shown) : missing(query.open)));
+        // Commands come and go, and a button may now copy another one. The focus stays with its command, or else goes to a harmless button.
+        if (command && dialog.open) {
+            const button = dialog.querySelector(`[data-copy="${CSS.escape(command)}"]`);
+            (button instanceof HTMLElement ? button : part("close")).focus({ preventScroll: true });
+        }
         if (!dialog.open) dialog.showModal();
     }
     // The rows change their order, and the focus stays with its stream.
@@ -173,7 +181,9 @@ async function copy(button) {
 /** @param {number} pages */
 function turn(pages) {
     const page = (view?.page ?? 0) + pages;
-    if (view && page >= 0 && page * view.pageSize < view.found) choose({ page: page === 0 ? "" : String(page) });
+    if (!view || page < 0 || page * view.pageSize >= view.found) return;
+    choose({ page: page === 0 ? "" : String(page) });
+    part("streams").closest("section")?.scrollIntoView();
 }
 
 // A search is one step for the back button, and not one for each letter.
