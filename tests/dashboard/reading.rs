@@ -151,6 +151,36 @@ async fn a_copied_command_works_with_any_name() {
     }
 }
 
+#[tokio::test]
+async fn a_transfer_is_offered_only_where_it_can_work_or_with_its_risk() {
+    let streams = Streams::in_a_file();
+    let lines = [
+        "run unknown --ttl=1h -- sleep 3600",
+        "run alone --ttl=1h --spread --restart -- sleep 3600",
+        "run job --ttl=1h --min-hold=1h -- sleep 3600",
+        "run hold --ttl=1h --min-hold=1h -- true",
+    ];
+    let _replicas =
+        lines.map(|line| Process::start(&mut streams.store.command(&Vec::from_iter(line.split(' ')))));
+    let dashboard = streams.dashboard(&[]).await;
+    for (stream, state, standbys, is_offered) in [
+        ("unknown", "Leading", Value::Null, true),
+        ("alone", "Leading", json!([]), false),
+        ("job", "Leading", Value::Null, false),
+        ("hold", "Idle", Value::Null, false),
+    ] {
+        let is_ready = |view: &Value| {
+            let row = &view["open"]["stream"];
+            row["work"]["state"] == state && row["standbys"] == standbys
+        };
+        let view = dashboard.view(&format!("open={stream}"), is_ready).await;
+        let mut commands = view["open"]["commands"].as_array().unwrap().iter();
+        let transfer = commands.find(|command| command["line"].as_str().unwrap().contains(" transfer "));
+        let names_risk = transfer.map(|command| command["purpose"].as_str().unwrap().contains("nobody"));
+        assert_eq!(names_risk, is_offered.then_some(true), "{stream}: {transfer:?}");
+    }
+}
+
 /// Two replicas that spread, and the commands that the page offers for their stream.
 async fn shows_standbys_and_offers_commands(streams: Streams) {
     let _replicas = ["a", "b"].map(|name| {

@@ -4,6 +4,7 @@ use serde::Serialize;
 
 use crate::{
     lease::Naming,
+    lock::Phase,
     program::observe::ObservedStream,
     support::shell::{option, quote},
 };
@@ -60,12 +61,19 @@ impl Commands {
             commands.push(command("End the pause", "resume", ""));
             return commands;
         }
-        if stream.leader().is_some() {
-            commands.push(command("Move it to a standby", "transfer", ""));
-            if let Some(standby) = stream.standbys.iter().flatten().next() {
+        match stream.standbys.as_deref() {
+            _ if !can_move(stream) => {}
+            Some([]) => {}
+            Some([standby, ..]) => {
                 let to = format!(" {}", option("to", standby));
+                commands.push(command("Move it to a standby", "transfer", ""));
                 commands.push(command("Move it to a certain standby", "transfer", &to));
             }
+            None => commands.push(command(
+                "Stop the leader, so that a standby takes over. If there is none, nobody may lead afterwards",
+                "transfer",
+                "",
+            )),
         }
         commands.push(command("Let nobody lead it", "pause", " --reason=maintenance"));
         commands
@@ -81,6 +89,12 @@ impl Commands {
         let all = self.options.iter().chain(&namespace).chain(&naming);
         all.flat_map(|option| [" ", option]).collect()
     }
+}
+
+/// Whether the leader stops on request, and a standby could go on with its work. That excludes a job, and another tool, which has no token.
+fn can_move(stream: &ObservedStream) -> bool {
+    let is_job = stream.work.as_ref().is_some_and(|work| work.hold_until.is_some());
+    stream.phase == Phase::Working { renews: true } && stream.token().is_some() && !is_job
 }
 
 #[cfg(test)]
