@@ -142,7 +142,7 @@ impl Work {
 
     pub(super) fn mark_stalled(&self, now: Moment, watchdog: Duration) {
         lock(&self.state).stalled = Some(now);
-        self.fail(Message::new(&format!("stalled: no progress for {watchdog:?}")));
+        self.fail(Message::of_stall(watchdog));
         self.end(Ending::Stalled);
     }
 

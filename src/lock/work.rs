@@ -15,6 +15,12 @@ use crate::support::text::{printable, shorten};
 
 const MESSAGE_MAX: usize = 256;
 
+// The next leader inherits only the message of a failure, and observers read from it how the leadership ended. Stores have these texts
+// from earlier releases too, so they must never change.
+const STALL: &str = "stalled: no progress for";
+const EXPIRY: &str = "did not renew the lock in time";
+const RESTART: &str = "crashed, and its container has restarted";
+
 /// Text about the work that everybody who may read the lock can see. It is short, and safe to print.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "String", into = "String")]
@@ -30,6 +36,24 @@ impl Message {
 
     pub(crate) fn as_str(&self) -> &str {
         &self.0
+    }
+
+    pub(crate) fn of_stall(watchdog: Duration) -> Self {
+        Self::new(&format!("{STALL} {watchdog:?}"))
+    }
+
+    pub(crate) fn is_stall(&self) -> bool {
+        self.0.starts_with(STALL)
+    }
+
+    /// The replica whose lock has expired, if that is the failure.
+    pub(crate) fn expired_replica(&self) -> Option<&str> {
+        self.0.strip_suffix(EXPIRY)?.strip_suffix(' ')
+    }
+
+    /// The reason of the crash, if that is the failure.
+    pub(crate) fn crash_reason(&self) -> Option<&'static str> {
+        (self.as_str() == RESTART).then_some(WorkReport::RESTARTED)
     }
 }
 
@@ -160,7 +184,7 @@ impl WorkReport {
     pub(crate) fn after_restart() -> Self {
         Self {
             outcome: Some(Outcome::Failed),
-            problem: Some(Message::new("crashed, and its container has restarted")),
+            problem: Some(Message::new(RESTART)),
             crash: Some(Self::RESTARTED),
             ..Self::default()
         }
@@ -225,10 +249,7 @@ impl WorkRecord {
         let mut last = last.cloned();
         // An expired lock is a failure, unless `holder` itself held it: an instance acquires again if the reply to its first try was lost.
         if let Some((last, expired)) = last.as_mut().zip(expired.filter(|expired| *expired != holder)) {
-            last.fail(&format!(
-                "{} did not renew the lock in time",
-                replica_name(expired)
-            ));
+            last.fail(&format!("{} {EXPIRY}", replica_name(expired)));
         }
         let carried = |last: Self| Self {
             failures: last.failures,

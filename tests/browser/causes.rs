@@ -1,5 +1,6 @@
 //! The page says why a stream needs a person, on a wide screen and on a narrow one.
 
+use leasewarden::{LeaderElector, Ttl};
 use serde_json::json;
 
 use crate::{
@@ -89,5 +90,39 @@ async fn causes_and_moves_can_be_read_without_colours_and_on_a_phone() {
     browser.until(&texts("#streams .bar.hold"), json!(["hold"])).await;
     let fill = "getComputedStyle(document.querySelector('#streams .bar.hold')).backgroundColor";
     browser.until(fill, "rgba(0, 0, 0, 0)").await;
+    has_no_errors(&browser);
+}
+
+#[tokio::test]
+async fn outside_leases_a_failure_is_no_planned_move() {
+    let streams = Streams::in_a_file();
+    let elector = |name| {
+        let elector = LeaderElector::new(streams.store.locks()).name(name).unwrap();
+        elector.ttl(Ttl::from_secs(3600).unwrap())
+    };
+    let (old, new) = (elector(OLD), elector(NEW));
+    let (failed, ended) = (
+        old.lead("failed").await.unwrap(),
+        old.lead("ended").await.unwrap(),
+    );
+    let dashboard = streams.dashboard(&[]).await;
+    let mut browser = open(&dashboard).await;
+    browser.until(&column(1), json!(["ended", "failed"])).await;
+
+    failed.fail("no disk");
+    let _next = tokio::join!(
+        new.lead("failed"),
+        new.lead("ended"),
+        failed.release(),
+        ended.release()
+    );
+    browser.until(&texts("#streams .sign"), json!(["✕", "○"])).await;
+    browser
+        .until(
+            &says("streams", &format!("Unplanned move from {OLD} (no disk)")),
+            true,
+        )
+        .await;
+    assert_eq!(browser.value(&says("streams", "Planned move")).await, false);
     has_no_errors(&browser);
 }

@@ -40,7 +40,7 @@ pub(crate) async fn show_alike(
         let today = dashboards[1].request(&format!("/view.json?{query}"), "").await;
         same(
             &released,
-            &today.json(),
+            &with_guesses(&today.json()),
             &[&["now", "age", "firstRead"], varying].concat(),
         )
     })
@@ -57,7 +57,20 @@ async fn released_view(dashboard: &Server, query: &str) -> Value {
         forget_state(stream);
     }
     view.pointer_mut("/open/stream").map(forget_state);
-    view
+    // The streams of these tests name no standbys.
+    let risk = "Stop the leader, so that a standby takes over. If there is none, nobody may lead afterwards";
+    serde_json::from_str(&view.to_string().replace("Move it to a standby", risk)).unwrap()
+}
+
+/// This version's view, with the release's guess that a lock which was freed has been released.
+fn with_guesses(view: &Value) -> Value {
+    let (freed, mut text) = (r#""ended":"Unknown","ending":"Freed""#, view.to_string());
+    if text.contains(freed) {
+        text = text
+            .replace(freed, r#""ended":"Released","ending":"Released""#)
+            .replace("UnknownMove", "PlannedMove");
+    }
+    serde_json::from_str(&text).unwrap()
 }
 
 /// Whether a view has this text in its JSON.

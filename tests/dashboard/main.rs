@@ -7,3 +7,7 @@ mod guards;
 mod reading;
 mod support;
 mod work_on_leases;
+
+mod long {
+    mod endings;
+}

@@ -73,7 +73,7 @@ fn last_move(stream: &ObservedStream, now: Timestamp) -> Option<Filter> {
         return None;
     }
     match (Ending::of_past(before)?, timeline.previous()) {
-        (Ending::Unknown, _) | (_, None) => Some(Filter::UnknownMove),
+        (Ending::Freed | Ending::Unknown, _) | (_, None) => Some(Filter::UnknownMove),
         (Ending::Released, _) => Some(Filter::PlannedMove),
         _ => Some(Filter::UnplannedMove),
     }
@@ -91,7 +91,9 @@ fn was_a_run(stream: &ObservedStream, term: &Term, next: &Term) -> bool {
     let rest = next.from.zip(term.to()).map(|(from, to)| from.duration_since(to));
     match Ending::of_past(term) {
         Some(Ending::Finished) => true,
-        Some(Ending::Released) => term.transitions.is_none() && (rest > Some(REST) || runs_again),
+        Some(Ending::Released | Ending::Freed) => {
+            term.transitions.is_none() && (rest > Some(REST) || runs_again)
+        }
         _ => false,
     }
 }
@@ -115,6 +117,8 @@ pub(super) enum Ending {
     Expired,
     /// Somebody else changed or deleted the lock.
     Changed,
+    /// The lock was released without a failure, or deleted. Only Leases always tell which.
+    Freed,
     Unknown,
 }
 
@@ -124,12 +128,14 @@ impl Ending {
             how,
             outcome,
             crash_reason,
+            is_freed,
             ..
         } = term.end.as_ref()?;
         let of_lock = match how {
             Ended::Released | Ended::Reacquired => Self::Released,
             Ended::Expired => Self::Expired,
             Ended::TakenOver | Ended::Wiped | Ended::Deleted => Self::Changed,
+            Ended::Unknown if *is_freed => Self::Freed,
             Ended::Unknown => Self::Unknown,
         };
         Some(match outcome.and_then(Self::of_work) {

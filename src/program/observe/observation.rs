@@ -70,6 +70,8 @@ pub(crate) struct Term {
 pub(crate) struct End {
     pub(crate) how: Ended,
     pub(crate) at: Option<Timestamp>,
+    /// Whether an `Unknown` end came before the expiry, and left no failure on record. The lock was then either released or deleted.
+    pub(crate) is_freed: bool,
     pub(crate) crash_reason: Option<String>,
     /// How the work ended, if that is known. A pause has none.
     pub(crate) outcome: Option<Outcome>,
@@ -92,7 +94,13 @@ impl Observation {
             end: None,
         };
         let expiry = record.expires_at.and_then(timestamp);
+        let failed = lock
+            .work
+            .as_ref()
+            .filter(|work| work.outcome == Some(Outcome::Failed));
+        let crash_reason = failed.and_then(|work| work.failure.as_ref()?.crash_reason());
         Self {
+            crash_reason: crash_reason.map(str::to_owned),
             holding: if lock.is_released {
                 Holding::Free
             } else {
@@ -149,6 +157,11 @@ impl Observation {
         self.work.as_ref()?.outcome.filter(|_| !is_pause)
     }
 
+    /// Whether MongoDB has the holder, but not yet its token. The failures of earlier leaders arrive only with that.
+    pub(super) fn is_being_acquired(&self) -> bool {
+        !self.is_over && self.work.is_some() && self.term.as_ref().is_some_and(|term| term.token.is_none())
+    }
+
     pub(crate) fn has_expired(&self, now: Timestamp) -> bool {
         self.expiry.is_some_and(|expiry| expiry <= now)
     }
@@ -196,6 +209,7 @@ impl End {
         Self {
             how,
             at,
+            is_freed: false,
             crash_reason: None,
             outcome: None,
             failure: None,

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use futures_util::{StreamExt, TryStreamExt, stream};
 use jiff::Timestamp;
 use tokio::time::sleep;
 
@@ -14,6 +15,7 @@ use crate::{LockError, StreamName, program::admin::Admin, stores::StoredLock, su
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_secs(15);
+const READS_AT_ONCE: usize = 16;
 
 /// Returns the store's time. Falls back to this machine's clock if the store does not answer.
 pub(super) async fn now(store: &dyn Admin) -> Timestamp {
@@ -51,15 +53,45 @@ fn counts(lock: &StoredLock) -> bool {
 async fn read_all(
     store: &dyn Admin,
     selection: &Selection,
-) -> Result<Vec<(StreamName, Observation)>, LockError> {
+) -> Result<BTreeMap<StreamName, Observation>, LockError> {
     if let Some(stream) = &selection.stream {
-        return Ok(vec![(stream.clone(), read(store, stream).await?)]);
+        return Ok([(stream.clone(), read(store, stream).await?)].into());
     }
     let records = store.records().await?.into_iter();
     Ok(records
         .filter(|(_, lock)| counts(lock))
         .map(|(stream, record)| (stream, Observation::of_record(Some(record))))
         .collect())
+}
+
+/// The locks that are shown, and the traces of those that have just ended and are not.
+struct Poll {
+    shown: BTreeMap<StreamName, Observation>,
+    traces: BTreeMap<String, Observation>,
+}
+
+/// Reads all locks, and then again each whose leader has vanished. Redis may still know how that leader ended, and a list of MongoDB can
+/// miss a lock that changes hands meanwhile.
+async fn poll(store: &dyn Admin, selection: &Selection, known: &[ObservedStream]) -> Result<Poll, LockError> {
+    let (mut shown, mut traces) = (read_all(store, selection).await?, BTreeMap::new());
+    let led = known.iter().filter(|stream| stream.leader().is_some());
+    let vanished: Vec<_> = led
+        .flat_map(|stream| StreamName::new(&stream.name))
+        .filter(|name| shown.get(name).is_none_or(|seen| seen.term.is_none()))
+        .collect();
+    let reads = stream::iter(vanished).map(async |name| store.stored(&name).await.map(|lock| (name, lock)));
+    let mut reads = reads.buffer_unordered(READS_AT_ONCE);
+    while let Some((name, lock)) = reads.try_next().await? {
+        if lock
+            .as_ref()
+            .is_some_and(|lock| !lock.state.expired || lock.has_failures())
+        {
+            shown.insert(name, Observation::of_record(lock));
+        } else {
+            traces.insert(name.to_string(), Observation::of_record(lock));
+        }
+    }
+    Ok(Poll { shown, traces })
 }
 
 pub(super) async fn watch<E>(
@@ -71,9 +103,9 @@ pub(super) async fn watch<E>(
     let mut failures = 0;
     loop {
         sleep(POLL_INTERVAL).await;
-        match read_all(store, selection).await {
-            Ok(all) => {
-                report(Ok(changes(store, &mut known, all, selection.renewals).await)).await?;
+        match poll(store, selection, &known).await {
+            Ok(poll) => {
+                report(Ok(changes(store, &mut known, poll, selection.renewals).await)).await?;
                 failures = 0;
             }
             Err(error) => {
@@ -89,7 +121,7 @@ pub(super) async fn watch<E>(
 async fn changes(
     store: &dyn Admin,
     known: &mut Vec<ObservedStream>,
-    all: Vec<(StreamName, Observation)>,
+    Poll { shown, mut traces }: Poll,
     renewals: bool,
 ) -> Vec<ObservedStream> {
     let news = |stream: &ObservedStream| {
@@ -105,22 +137,27 @@ async fn changes(
     };
     // Only the end of a leadership needs the store's time, which costs a request.
     let mut time = None;
-    let mut observe = async |stream: &mut ObservedStream, mut seen: Observation| {
-        if let Some(last) = stream.leader().filter(|last| !seen.shows(last)) {
-            let polled = match time {
-                Some(time) => time,
-                None => *time.insert(now(store).await),
-            };
-            seen.follow(
-                &Observation {
-                    work: stream.work.clone(),
-                    ..Observation::held(last.clone(), stream.expires_at)
-                },
-                Gap::Poll(polled),
-            );
-        }
+    let mut observe = async |stream: &mut ObservedStream, seen: Observation| {
         let before = news(stream);
-        stream.observe_record(&seen);
+        for mut seen in traces.remove(&stream.name).into_iter().chain([seen]) {
+            if let Some(last) = stream.leader().filter(|last| !seen.shows(last)) {
+                if seen.is_being_acquired() {
+                    return false;
+                }
+                let polled = match time {
+                    Some(time) => time,
+                    None => *time.insert(now(store).await),
+                };
+                seen.follow(
+                    &Observation {
+                        work: stream.work.clone(),
+                        ..Observation::held(last.clone(), stream.expires_at)
+                    },
+                    Gap::Poll(polled),
+                );
+            }
+            stream.observe_record(&seen);
+        }
         news(stream) != before
     };
     let mut unlisted: BTreeMap<_, _> = known
@@ -128,7 +165,7 @@ async fn changes(
         .map(|stream| (stream.name.clone(), stream))
         .collect();
     let mut changed = Vec::new();
-    for (name, seen) in all {
+    for (name, seen) in shown {
         let (has_changed, stream) = match unlisted.remove(name.as_str()) {
             Some(mut stream) => (observe(&mut stream, seen).await, stream),
             None => (true, ObservedStream::of_record(name.as_str(), &seen)),

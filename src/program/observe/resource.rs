@@ -165,6 +165,7 @@ fn term(past: &PastLeader) -> Term {
         token: past.fencing_token,
         from: past.from.as_ref().map(|time| time.0),
         end: Some(End {
+            is_freed: false,
             how: past.ended,
             at: past.to.as_ref().map(|time| time.0),
             crash_reason: past.crash_reason.clone(),

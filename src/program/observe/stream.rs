@@ -129,9 +129,10 @@ impl ObservedStream {
         self.observe(None, seen, now);
         if seen.term.is_none() {
             // The record is gone, so take the reason from the timeline. The timeline has one only if a watch saw the leadership end.
-            self.phase = Phase::Free(match self.timeline.past.first().and_then(Term::ended) {
-                Some(Ended::Released) => Vacancy::Released,
-                Some(Ended::Expired) => Vacancy::Expired,
+            let end = self.timeline.past.first().and_then(|term| term.end.as_ref());
+            self.phase = Phase::Free(match end.map(|end| (end.how, end.is_freed)) {
+                Some((Ended::Released, _) | (_, true)) => Vacancy::Released,
+                Some((Ended::Expired, _)) => Vacancy::Expired,
                 _ => Vacancy::NoRecord,
             });
         }

@@ -10,7 +10,7 @@ use jiff::Timestamp;
 use super::observation::{End, Holding, Observation, Term};
 use crate::{
     crd::{Ended, HISTORY_MAX},
-    lock::{Outcome, Phase, Vacancy, WorkRecord},
+    lock::{Message, Outcome, Phase, Vacancy, WorkRecord},
 };
 
 /// A poll that comes later than this after an expiry cannot tell whether the holder has renewed and released the lock in between.
@@ -49,28 +49,69 @@ impl Observation {
             .as_ref()
             .filter(|_| outcome.is_some_and(Outcome::is_failure));
         End {
-            how,
-            at,
             crash_reason: self.crash_reason.clone(),
             outcome,
             failure: failed.and_then(|work| work.failure.clone()),
+            ..End::new(how, at)
         }
     }
 
-    /// The end of a term whose record was gone at the poll at `now`. `next` is when the next term began.
-    fn polled_end(&self, now: Timestamp, next: Option<Timestamp>) -> End {
-        let Some(end) = self.end(now) else {
-            return self.end_as(Ended::Released, next.or(Some(now)));
-        };
-        // A holder without reports may have left a minimum hold, which looks the same as a crash.
-        let would_have_told = self.work.as_ref().is_some_and(|work| !work.never_renews);
-        let is_prompt = end
-            .at
-            .is_some_and(|at| now.duration_since(at).unsigned_abs() <= POLL_DELAY_MAX);
-        if end.how == Ended::Expired && end.outcome.is_none() && !(would_have_told && is_prompt) {
-            return End::new(Ended::Unknown, end.at.filter(|_| is_prompt));
+    /// The end of a term whose record was gone at the poll at `now`, which found `next` instead.
+    fn polled_end(&self, next: &Self, now: Timestamp) -> End {
+        let by = next.term.as_ref().and_then(|term| term.from).unwrap_or(now);
+        let expired = self.end(by);
+        let at = expired.as_ref().map_or(Some(by), |end| {
+            end.at
+                .filter(|at| by.duration_since(*at).unsigned_abs() <= POLL_DELAY_MAX)
+        });
+        let unknown = self.end_as(Ended::Unknown, at);
+        if self.outcome().is_some() || matches!(self.last_phase(), Phase::Paused { .. }) {
+            // No work ran any more, so nobody renewed the lock.
+            return expired.unwrap_or(End {
+                is_freed: true,
+                ..unknown
+            });
         }
-        end
+        let (before, before_cause) = self.earlier_failures();
+        let (after, cause) = next.earlier_failures();
+        if after == 0 || (after == before && (cause.is_none() || cause == before_cause)) {
+            return End {
+                is_freed: expired.is_none(),
+                ..unknown
+            };
+        }
+        let replica = self.term.as_ref().and_then(Term::replica);
+        let how = match cause.map(|cause| (cause.expired_replica(), cause.is_stall())) {
+            // Leaders that no poll has seen have failed too, or may have failed instead.
+            _ if after != before.saturating_add(1) || at.is_none() => return unknown,
+            Some((Some(other), _)) if Some(other) != replica => return unknown,
+            Some((Some(_), _)) => Ended::Expired,
+            Some((None, false)) => Ended::Released,
+            // Stalled work may have released the lock, or left it to expire.
+            Some((None, true)) | None => Ended::Unknown,
+        };
+        let is_stall = cause.is_some_and(Message::is_stall);
+        End {
+            crash_reason: cause.and_then(Message::crash_reason).map(str::to_owned),
+            outcome: Some(if is_stall {
+                Outcome::Stalled
+            } else {
+                Outcome::Failed
+            }),
+            failure: cause.cloned(),
+            ..End::new(how, at)
+        }
+    }
+
+    /// How many leaderships in a row have failed before this one, and why the last one did. An own failure has overwritten that cause.
+    fn earlier_failures(&self) -> (u32, Option<&Message>) {
+        match self.work.as_deref() {
+            None => (0, None),
+            Some(work) if self.outcome().is_some_and(Outcome::is_failure) => {
+                (work.failures.saturating_sub(1), None)
+            }
+            Some(work) => (work.failures, work.failure.as_ref()),
+        }
     }
 
     /// Sets `previous` to the leadership of the `earlier` version and its end. If that leadership goes on, copies `earlier.previous`.
@@ -93,7 +134,7 @@ impl Observation {
             Gap::None if self.holding == Holding::Held && !is_replaced => cut_short(Ended::TakenOver),
             // Other tools release a lock by removing the holder.
             Gap::None => cut_short(Ended::Released),
-            Gap::Poll(now) => Some(earlier.polled_end(now, self.term.as_ref().and_then(|next| next.from))),
+            Gap::Poll(now) => Some(earlier.polled_end(self, now)),
             Gap::Unknown => own_end(),
         };
         self.previous = end.map(|end| Box::new(ended(last.clone(), end)));
@@ -184,14 +225,16 @@ impl Timeline {
         }
     }
 
-    /// Merges in the `earlier` timeline of another observer. If both know how a leadership ended, this timeline wins.
+    /// Merges in the `earlier` timeline of another observer. If both know how or when a leadership ended, this timeline wins.
     pub(crate) fn merge(&mut self, earlier: Self) {
         let last = earlier
             .leader
             .map(|last| ended(last, End::new(Ended::Unknown, None)));
         for term in last.into_iter().chain(earlier.past) {
             match self.past.iter_mut().find(|known| known.is_same(&term)) {
-                Some(known) if known.ended() == Some(Ended::Unknown) => *known = completed(term, known),
+                Some(known) if known.ended() == Some(Ended::Unknown) && known.to().is_none() => {
+                    *known = completed(term, known);
+                }
                 Some(known) => *known = completed(known.clone(), &term),
                 None if self.leader.as_ref().is_some_and(|leader| leader.is_same(&term)) => {}
                 None => self.past.push(term),

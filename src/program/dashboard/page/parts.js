@@ -133,7 +133,7 @@ export function tags({ work, terms: [, before] }) {
  * @param {Term | undefined} before the term before the present one
  */
 function explain(tag, before) {
-    if (tag === "UnknownMove") return ["How the leadership before this one ended is not known"];
+    if (tag === "UnknownMove" && before?.ending !== "Freed") return ["How the leadership before this one ended is not known"];
     if (tag === "Flapping" || !before?.ending) return [LABELS[tag][2]];
     if (before.replica === null) return ["The pause has ended"];
     const detail = before.ending === "Expired" ? null : ending(before) === before.ending ? before.failure : before.ended;

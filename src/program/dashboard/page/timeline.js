@@ -70,7 +70,7 @@ export function legend() {
     /** @type {[Ending, string][]} */
     const entries = [
         ["Finished", "finished"],
-        ["Released", "released"],
+        ["Released", "released or freed"],
         ["Failed", "failed, crashed or expired"],
         ["Stalled", "stalled"],
         ["Changed", "changed by others"],

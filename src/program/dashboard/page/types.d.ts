@@ -4,7 +4,7 @@
 export type State = "Failing" | "Overdue" | "NoLeader" | "Paused" | "Leading" | "Idle";
 /** What else is worth a look at a stream that has a leader. */
 export type Tag = "Skipping" | "Flapping" | "Behind" | "UnplannedMove" | "UnknownMove" | "PlannedMove";
-export type Ending = "Finished" | "Released" | "Failed" | "Stalled" | "Crashed" | "Expired" | "Changed" | "Unknown";
+export type Ending = "Finished" | "Released" | "Failed" | "Stalled" | "Crashed" | "Expired" | "Changed" | "Freed" | "Unknown";
 
 /** A leadership, or a pause. */
 export interface Term {

@@ -35,6 +35,7 @@ export const ENDINGS = {
     Expired: ["✕", "unplanned", "did not renew the lock in time"],
     Stalled: ["…", "unplanned", "stalled"],
     Changed: ["!", "unplanned", "lost the lock"],
+    Freed: ["○", "unknown", "left no failure. Its lock was released or deleted"],
     Unknown: ["?", "unknown", "ended in an unknown way"],
 };
 

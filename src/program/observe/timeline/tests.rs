@@ -1,3 +1,5 @@
+use serde_json::{Value, json};
+
 use super::*;
 use crate::program::observe::lease::tests::{foreign, lease, second};
 
@@ -64,31 +66,84 @@ fn after_a_missed_version_the_end_is_unknown() {
 }
 
 #[test]
-fn in_a_store_that_is_polled_the_last_expiry_tells_how_a_leadership_ended() {
-    for (holder, reports, next, now, how, to) in [
-        ("a", false, None, 10, Ended::Released, Some(10)),
-        ("a", false, Some(term("b", 9)), 10, Ended::Released, Some(9)),
-        ("a", true, Some(term("b", 21)), 21, Ended::Expired, Some(20)),
-        ("paused: why (kim)", false, None, 21, Ended::Released, Some(20)),
-        // The end is unknown, because a holder without reports may have left a minimum hold.
-        ("a", false, None, 21, Ended::Unknown, Some(20)),
+fn in_a_store_that_is_polled_the_next_record_tells_how_a_leadership_ended() {
+    let once = |why: &str| json!({"failures": 1, "failure": why});
+    let (fine, expiry) = (json!({}), once("a did not renew the lock in time"));
+    let hold = json!({"outcome": "finished", "minimum_hold": true});
+    let own_failure = |failures| json!({"failures": failures, "failure": "x", "outcome": "failed"});
+    // The lock would expire at second 20. The next leader begins at the time of the poll, unless its record is null.
+    for (holder, work, next, now, expected) in [
+        ("a", &fine, Value::Null, 10, "Unknown freed 10"),
+        ("a", &Value::Null, Value::Null, 10, "Unknown freed 10"),
+        ("a", &fine, fine.clone(), 10, "Unknown freed 10"),
+        ("a", &once("x"), once("x"), 10, "Unknown freed 10"),
+        ("a", &fine, own_failure(1), 10, "Unknown freed 10"),
+        ("a", &fine, once("x"), 10, "Released Failed x 10"),
+        ("a", &fine, own_failure(2), 10, "Unknown Failed 10"),
+        (
+            "a",
+            &fine,
+            once("stalled: no progress for 1s"),
+            10,
+            "Unknown Stalled stalled: no progress for 1s 10",
+        ),
+        (
+            "a",
+            &fine,
+            once("crashed, and its container has restarted"),
+            10,
+            "Crashed(Restarted) Failed crashed, and its container has restarted 10",
+        ),
+        (
+            "a_1",
+            &fine,
+            expiry.clone(),
+            21,
+            "Expired Failed a did not renew the lock in time 20",
+        ),
+        ("a", &hold, fine.clone(), 21, "Released Finished 20"),
+        ("paused: why (kim)", &Value::Null, Value::Null, 21, "Released 20"),
+        // Others have led and failed between two polls.
+        (
+            "a",
+            &fine,
+            json!({"failures": 2, "failure": "x"}),
+            10,
+            "Unknown 10",
+        ),
+        ("c", &fine, expiry.clone(), 21, "Unknown 20"),
+        // A holder without reports may have left a minimum hold.
+        ("a", &Value::Null, Value::Null, 21, "Unknown 20"),
         // The lock may have been renewed and released while the store could not be read.
-        ("a", true, None, 60, Ended::Unknown, None),
+        ("a", &fine, Value::Null, 60, "Unknown"),
+        ("a", &fine, once("x"), 60, "Unknown"),
     ] {
-        let mut timeline = led_by(holder, 1);
-        let mut seen = next.clone().map_or_default(|next| Observation::held(next, None));
+        let with = |term, expiry, work: &Value| Observation {
+            work: serde_json::from_value(work.clone()).unwrap(),
+            ..Observation::held(term, expiry)
+        };
+        let mut seen = match next {
+            Value::Null => Observation::default(),
+            _ => with(term("b", now), None, &next),
+        };
         seen.follow(
-            &Observation {
-                work: reports.then(Box::default),
-                ..Observation::held(term(holder, 1), Some(second(20)))
-            },
+            &with(term(holder, 1), Some(second(20)), work),
             Gap::Poll(second(now)),
         );
+        let mut timeline = led_by(holder, 1);
         timeline.observe(None, &seen, second(now));
-        assert_eq!(
-            (timeline.leader, timeline.past),
-            (next, vec![over(holder, 1, how, to)])
-        );
+        // The dashboard merges in what it knew before.
+        timeline.merge(led_by(holder, 1));
+        let end = timeline.past[0].end.as_ref().unwrap();
+        let words = [
+            Some(end.to_string()),
+            end.is_freed.then(|| "freed".to_owned()),
+            end.outcome.map(|outcome| outcome.name().to_owned()),
+            end.failure.as_ref().map(ToString::to_string),
+            end.at.map(|at| at.as_second().to_string()),
+        ];
+        let words: Vec<_> = words.into_iter().flatten().collect();
+        assert_eq!(words.join(" "), expected, "{holder} {work} {next} {now}");
     }
 }
 
