@@ -25,6 +25,7 @@ spec:
           readinessProbe: {httpGet: {path: /readyz, port: 8081}, periodSeconds: 1, timeoutSeconds: 5}
           livenessProbe: {httpGet: {path: /healthz, port: 8081}, timeoutSeconds: 5}
           resources:
+            requests: {cpu: 10m, memory: 32Mi}
             limits: {memory: 128Mi}
           # These settings meet the Pod Security Standard `restricted`.
           securityContext:

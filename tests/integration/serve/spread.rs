@@ -55,7 +55,7 @@ async fn the_program_of_the_sidecar_guide_stops_for_a_pause_and_for_sigterm() {
     let (_, script) = include_str!("../../../docs/sidecar.md")
         .split_once("- |\n")
         .unwrap();
-    let (script, _) = script.split_once("securityContext").unwrap();
+    let (script, _) = script.split_once("resources:").unwrap();
     let script = script.replace("127.0.0.1:7070", &server.address);
     let mut program = Process::start(Command::new("sh").args(["-c", &script]).env("no_proxy", "*"));
     let pause = ["pause", "orders", "--reason=why", "--timeout=10m"];

@@ -1,4 +1,6 @@
-//! The chart accepts the values that the pages show.
+//! The chart accepts the values that the pages show, and a namespace with a quota accepts their manifests.
+
+use std::path::Path;
 
 use serde_json::{Value, json};
 
@@ -145,4 +147,41 @@ fn every_value_that_a_page_names_exists() {
         }
     }
     assert!(named > 40, "{named}");
+}
+
+/// The YAML files in a folder, and the YAML code blocks of its pages.
+fn manifests(folder: &Path) -> Vec<String> {
+    let paths = std::fs::read_dir(folder).unwrap().map(|file| file.unwrap().path());
+    let of_path = |path: &Path| match path.extension().and_then(|extension| extension.to_str()) {
+        Some("md") => blocks(&read(path)),
+        Some("yaml") => vec![read(path)],
+        None if path.is_dir() && !path.ends_with("target") && !path.ends_with("node_modules") => manifests(path),
+        _ => Vec::new(),
+    };
+    paths.flat_map(|path| of_path(&path)).collect()
+}
+
+fn containers(value: &Value) -> Vec<&Value> {
+    let fields = value.as_object().into_iter().flatten();
+    let found = fields.flat_map(|(key, value)| match key.as_str() {
+        "containers" | "initContainers" => value.as_array().unwrap().iter().collect(),
+        _ => containers(value),
+    });
+    found.collect()
+}
+
+/// A quota refuses a Pod if one of its containers does not request the resources that the quota limits.
+#[test]
+fn each_container_of_the_manual_and_the_examples_has_requests() {
+    let mut checked = 0;
+    let manifests = ["docs", "examples"].map(|folder| manifests(&root().join(folder)));
+    for manifest in manifests.concat().iter().filter(|text| text.contains("ontainers:")) {
+        let objects: Vec<Value> = serde_saphyr::from_multiple(manifest).unwrap();
+        for container in objects.iter().flat_map(containers) {
+            let requests = &container["resources"]["requests"];
+            assert!(requests["cpu"].is_string() && requests["memory"].is_string(), "{container}");
+            checked += 1;
+        }
+    }
+    assert!(checked >= 8, "{checked}");
 }
