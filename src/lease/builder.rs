@@ -56,6 +56,7 @@ impl LeaseLockService {
     ) -> Self {
         let mut service = Self {
             server: server.into(),
+            process: super::stream::process_id(),
             api: Api::new(client.clone(), client.default_namespace()).into(),
             notes: NoteLeases::new(naming.clone(), Arc::clone(&clock)).into(),
             naming,

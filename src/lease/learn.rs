@@ -31,7 +31,12 @@ impl LeaseLockService {
         }
         let lease = Arc::<str>::from(lease);
         let twin = self.naming.twin(name.as_str()).map(|twin| Twin::new(twin, name));
-        let stream = Arc::new(StreamState::new(Arc::clone(&lease), name, twin));
+        let stream = Arc::new(StreamState::new(
+            Arc::clone(&lease),
+            Arc::clone(&self.process),
+            name,
+            twin,
+        ));
         // Do not cache a stream with an invalid name. If a note's Lease has that name, the stream would take the note's watch events.
         if self.naming.check(name.as_str()).is_ok() {
             streams.insert(lease, Arc::clone(&stream));

@@ -78,6 +78,8 @@ pub struct LeaseLockService {
     pub(super) api: Arc<Api>,
     /// The host of the API server, for the log.
     pub(super) server: Arc<str>,
+    /// The random id by which other processes recognize this one in a Lease, even if they have the same name.
+    pub(super) process: Arc<str>,
     pub(super) naming: Naming,
     /// The Leases whose names the log has shown.
     pub(super) announced: Arc<Mutex<HashSet<Arc<str>>>>,
@@ -323,7 +325,7 @@ impl LeaseLockService {
                         continue;
                     }
                     if operation == Operation::Acquire && answer.is_ok() {
-                        stream.races().won(own.id.as_str());
+                        stream.races().won(stream.contender(&own.id));
                     }
                     return Ok(answer?);
                 }

@@ -11,7 +11,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{
     protocol::{instance::InstanceState, known::Known, wire::Lease},
-    throttle::race::Races,
+    throttle::race::{Contender, Races},
     twin::Twin,
 };
 use crate::{
@@ -19,10 +19,19 @@ use crate::{
     support::mutex::lock,
 };
 
+/// How many characters at the start of a writer id are the same for all instances of a process. Only the backoff depends on that.
+const PROCESS_ID_LENGTH: usize = 8;
+
+/// A random id for a process.
+pub(super) fn process_id() -> Arc<str> {
+    uuid::Uuid::new_v4().simple().to_string()[..PROCESS_ID_LENGTH].into()
+}
+
 /// The Lease of a stream as this process last saw it, and the state of each instance that uses it in this process.
 pub(super) struct StreamState {
     /// The Lease's name.
     pub(super) lease: Arc<str>,
+    process: Arc<str>,
     known: Mutex<Known>,
     pub(super) twin: Option<Box<Twin>>,
     /// Notified after each change of `known`.
@@ -38,9 +47,10 @@ pub(super) struct StreamState {
 }
 
 impl StreamState {
-    pub(super) fn new(lease: Arc<str>, name: &StreamName, twin: Option<Twin>) -> Self {
+    pub(super) fn new(lease: Arc<str>, process: Arc<str>, name: &StreamName, twin: Option<Twin>) -> Self {
         Self {
             lease,
+            process,
             known: Mutex::new(Known::new(name.clone())),
             twin: twin.map(Box::new),
             changes: Notify::new(),
@@ -59,7 +69,8 @@ impl StreamState {
     pub(super) fn instance(&self, id: &InstanceId, now: Moment) -> Arc<AsyncMutex<InstanceState>> {
         self.forget_instances(now, Some(id));
         let new = || {
-            let writer = uuid::Uuid::new_v4().simple().to_string();
+            let mut writer = uuid::Uuid::new_v4().simple().to_string();
+            writer.replace_range(..PROCESS_ID_LENGTH, &self.process);
             Arc::new(AsyncMutex::new(InstanceState::new(id.clone(), writer)))
         };
         Arc::clone(lock(&self.instances).entry(id.clone()).or_insert_with(new))
@@ -99,8 +110,19 @@ impl StreamState {
     /// The upper bound of the random backoff after the current holder's release.
     pub(super) fn backoff(&self, standby: &InstanceId) -> Duration {
         let known = self.known();
+        let lease = known.lease.as_ref();
+        let instance = lease.map_or("", Lease::holder);
+        let process = lease.and_then(|lease| lease.term()?.writer.get(..PROCESS_ID_LENGTH));
+        let process = process.unwrap_or(instance);
         self.races()
-            .backoff_after(known.lease.as_ref().map_or("", Lease::holder), standby.as_str())
+            .backoff_after(Contender { instance, process }, self.contender(standby))
+    }
+
+    pub(super) fn contender<'a>(&'a self, id: &'a InstanceId) -> Contender<'a> {
+        Contender {
+            instance: id.as_str(),
+            process: &self.process,
+        }
     }
 
     pub(super) fn races(&self) -> MutexGuard<'_, Races> {
@@ -115,7 +137,7 @@ mod tests {
     #[test]
     fn a_call_that_waits_for_a_release_of_its_id_is_not_forgotten_with_it() {
         let name = StreamName::new("orders").unwrap();
-        let stream = StreamState::new("orders".into(), &name, None);
+        let stream = StreamState::new("orders".into(), process_id(), &name, None);
         let id = InstanceId::new("a").unwrap();
         let waiting = stream.instance(&id, Moment::ORIGIN);
         stream.forget(&id);

@@ -14,3 +14,4 @@ mod requests;
 mod server;
 mod story;
 mod takeovers;
+mod turns;

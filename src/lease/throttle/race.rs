@@ -2,7 +2,7 @@
 //!
 //! With many standbys, a random backoff avoids a thundering herd. It doubles after a lost race, and shrinks after a win. That alone would
 //! starve the losers on a busy lock, so the replica that has waited longest does not back off. Waiting replicas see the same holders, and so
-//! they usually agree on which one that is.
+//! they usually agree on which one that is. If several processes share that replica's name, the same rule chooses one of them.
 
 use std::{
     hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
@@ -16,63 +16,88 @@ const BACKOFF_MAX: Duration = Duration::from_millis(500);
 /// How many leaders are remembered. This bounds memory if each holder has a new name.
 const LEADERS_MAX: usize = 128;
 
+/// An instance id, and the id of its process.
+#[derive(Clone, Copy)]
+pub(crate) struct Contender<'a> {
+    pub(crate) instance: &'a str,
+    pub(crate) process: &'a str,
+}
+
+/// The order in which replicas or processes have led.
+#[derive(Default)]
+struct Line {
+    /// The hashes of those that have led, the least recent first.
+    leaders: Vec<u64>,
+    /// Whether the latest leader has led before. If so, anyone who has not led yet has waited longer.
+    is_repeat: bool,
+}
+
+impl Line {
+    fn record(&mut self, leader: &str) {
+        let position = self.position(leader);
+        self.is_repeat = position.is_some();
+        // Drop the first in line if it has missed its turn, because it may be gone. If it still waits, it now counts as new.
+        let has_overtaken = position.is_some_and(|position| position > 0);
+        self.leaders.retain(|&other| other != hash(leader));
+        if has_overtaken || self.leaders.len() == LEADERS_MAX {
+            self.leaders.remove(0);
+        }
+        self.leaders.push(hash(leader));
+    }
+
+    fn has_waited_longest(&self, standby: &str) -> bool {
+        self.position(standby)
+            .map_or(self.is_repeat, |position| position == 0)
+    }
+
+    fn position(&self, leader: &str) -> Option<usize> {
+        let leader = hash(leader);
+        self.leaders.iter().position(|&other| other == leader)
+    }
+}
+
 #[derive(Default)]
 pub(crate) struct Races {
     backoff: Duration,
     /// The hash of the latest holder's instance id.
     holder: u64,
-    /// The hashes of the replicas that have led, the least recent first.
-    leaders: Vec<u64>,
-    /// Whether the latest holder has led before. If so, any replica that has not led yet has waited longer.
-    is_repeat: bool,
-    /// Whether another process with our replica name has won a race since our last win. The name then says nothing about who has waited.
+    /// Replicas are known by name, so that a host keeps its place even if it starts a new process for each turn.
+    replicas: Line,
+    /// The processes with our replica name.
+    processes: Line,
+    /// Whether another of those processes has won a race since our last win. Until then, they may all be our dead predecessors.
     shares_name: bool,
 }
 
 impl Races {
     /// Records `holder`, and returns the upper bound of the random backoff of `standby` after that holder's release.
-    pub(crate) fn backoff_after(&mut self, holder: &str, standby: &str) -> Duration {
-        let is_rival = self.holder != hash(holder) && !self.backoff.is_zero();
-        self.shares_name |= is_rival && replica_name(holder) == replica_name(standby);
-        self.record(holder);
-        let has_waited_longest = match self.position(hash(replica_name(standby))) {
-            Some(position) => position == 0,
-            None => self.is_repeat,
-        };
-        if has_waited_longest && !self.shares_name {
-            Duration::ZERO
-        } else {
-            self.backoff
-        }
+    pub(crate) fn backoff_after(&mut self, holder: Contender<'_>, standby: Contender<'_>) -> Duration {
+        let name = replica_name(standby.instance);
+        self.record(holder, name);
+        let is_next = self.replicas.has_waited_longest(name)
+            && (!self.shares_name || self.processes.has_waited_longest(standby.process));
+        if is_next { Duration::ZERO } else { self.backoff }
     }
 
-    fn record(&mut self, holder: &str) {
-        if holder.is_empty() || self.holder == hash(holder) {
+    fn record(&mut self, holder: Contender<'_>, own_name: &str) {
+        if holder.instance.is_empty() || self.holder == hash(holder.instance) {
             return;
         }
-        self.holder = hash(holder);
-        let leader = hash(replica_name(holder));
-        let position = self.position(leader);
-        self.is_repeat = position.is_some();
-        // Drop the first replica in line if it has missed its turn, because it may be gone. If it still waits, it now counts as new.
-        let has_overtaken = position.is_some_and(|position| position > 0);
-        self.leaders.retain(|&other| other != leader);
-        if has_overtaken || self.leaders.len() == LEADERS_MAX {
-            self.leaders.remove(0);
+        self.holder = hash(holder.instance);
+        let name = replica_name(holder.instance);
+        self.replicas.record(name);
+        if name == own_name {
+            self.processes.record(holder.process);
+            self.shares_name |= !self.backoff.is_zero();
         }
-        self.leaders.push(leader);
-    }
-
-    fn position(&self, replica: u64) -> Option<usize> {
-        self.leaders.iter().position(|&other| other == replica)
     }
 
     pub(crate) fn lost(&mut self) {
         self.backoff = (self.backoff * 2).clamp(BACKOFF_MIN, BACKOFF_MAX);
     }
 
-    pub(crate) fn won(&mut self, winner: &str) {
-        self.record(winner);
+    pub(crate) fn won(&mut self, winner: Contender<'_>) {
+        self.record(winner, replica_name(winner.instance));
         self.shares_name = false;
         self.backoff /= 4;
         // Round a small backoff down to zero, because even a millisecond loses most races against a standby that does not wait.
@@ -95,12 +120,20 @@ mod tests {
         InstanceId::unique(&format!("pod-{replica}")).unwrap().to_string()
     }
 
-    /// Lets these replicas want the lock without a break. Returns the turns of each, and the lost races.
-    fn compete(replicas: &mut [Races], turns: usize) -> (Vec<usize>, usize) {
+    /// Each instance has a process of its own.
+    fn alone(instance: &str) -> Contender<'_> {
+        let process = instance;
+        Contender { instance, process }
+    }
+
+    /// Lets these processes of so many `hosts` want the lock without a break. Returns the turns of each, and the lost races.
+    fn compete(replicas: &mut [Races], hosts: usize, turns: usize) -> (Vec<usize>, usize) {
         let mut random = fastrand::Rng::with_seed(1);
         let mut wins = vec![0; replicas.len()];
         let mut conflicts = 0;
-        let standbys: Vec<_> = (0..replicas.len()).map(instance_of).collect();
+        let standbys: Vec<_> = (0..replicas.len())
+            .map(|index| instance_of(index % hosts))
+            .collect();
         let mut last = 0;
         let mut holder = instance_of(last);
         for _ in 0..turns {
@@ -110,17 +143,26 @@ mod tests {
                 let backoff = if index == last {
                     Duration::ZERO
                 } else {
-                    races.backoff_after(&holder, &standbys[index])
+                    races.backoff_after(
+                        Contender {
+                            instance: &holder,
+                            process: &standbys[last],
+                        },
+                        alone(&standbys[index]),
+                    )
                 };
                 backoff.mul_f64(random.f64()) + Duration::from_micros(random.u64(..2000))
             });
             let writes: Vec<_> = writes.collect();
             last = (0..writes.len()).min_by_key(|&index| writes[index]).unwrap();
-            holder = instance_of(last);
+            holder = instance_of(last % hosts);
             wins[last] += 1;
             for (index, races) in replicas.iter_mut().enumerate() {
                 if index == last {
-                    races.won(&holder);
+                    races.won(Contender {
+                        instance: &holder,
+                        process: &standbys[last],
+                    });
                 } else if writes[index] < writes[last] + Duration::from_millis(10) {
                     races.lost();
                     conflicts += 1;
@@ -132,15 +174,17 @@ mod tests {
 
     #[test]
     fn each_replica_gets_at_least_half_of_its_share_and_few_of_them_race() {
-        for count in [2, 3, 5, 30] {
+        for (count, hosts) in [(2, 2), (3, 3), (5, 5), (30, 30), (3, 1), (30, 1), (6, 2)] {
+            // If several hosts each have several processes, the last winner of the next host races too.
+            let extra = usize::from(1 < hosts && hosts < count);
             let mut replicas: Vec<_> = (0..count).map(|_| Races::default()).collect();
             // Then half of them leave.
             for count in [count, count / 2] {
-                let (wins, conflicts) = compete(&mut replicas[..count], 100 * count);
-                assert!(wins.iter().all(|&wins| wins >= 50), "{wins:?}");
+                let (wins, conflicts) = compete(&mut replicas[..count], hosts, 100 * count);
+                assert!(wins.iter().all(|&wins| wins >= 50), "{hosts} {wins:?}");
                 assert!(
-                    conflicts <= 100 * count * (3 + count / 10),
-                    "{count}: {conflicts}"
+                    conflicts <= 100 * count * (3 + extra + count / 10),
+                    "{hosts} {count}: {conflicts}"
                 );
             }
         }
@@ -152,7 +196,7 @@ mod tests {
             let mut races = Races::default();
             for race in 0..12 {
                 races.lost();
-                let backoff = races.backoff_after(&instance_of(race % hosts), &instance_of(0));
+                let backoff = races.backoff_after(alone(&instance_of(race % hosts)), alone(&instance_of(0)));
                 assert!(!backoff.is_zero(), "{hosts} {race}");
             }
         }
@@ -161,9 +205,13 @@ mod tests {
     #[test]
     fn a_restarted_replica_does_not_lose_its_turn_to_its_former_self() {
         let (mut races, standby) = (Races::default(), instance_of(0));
-        races.backoff_after(&instance_of(0), &standby);
+        races.backoff_after(alone(&instance_of(0)), alone(&standby));
         races.lost();
-        assert!(races.backoff_after(&instance_of(1), &standby).is_zero());
+        assert!(
+            races
+                .backoff_after(alone(&instance_of(1)), alone(&standby))
+                .is_zero()
+        );
     }
 
     #[test]
@@ -173,7 +221,10 @@ mod tests {
             races.lost();
             let holder = instance_of(replica);
             for seen in [&holder, &holder, ""] {
-                assert_eq!(races.backoff_after(seen, "standby").as_millis(), millis);
+                assert_eq!(
+                    races.backoff_after(alone(seen), alone("standby")).as_millis(),
+                    millis
+                );
             }
         }
     }

@@ -1,0 +1,47 @@
+//! Several processes want the same lock without a break, and take turns.
+
+use std::{cell::Cell, time::Duration};
+
+use futures_util::future::join_all;
+use tokio::time::sleep;
+
+use super::{
+    process::{Fault, Process, SECOND},
+    server::Server,
+};
+use crate::LeaderElector;
+
+const TURNS: usize = 200;
+
+/// Runs a process for each name. Returns the most turns of others that one caller has waited for.
+async fn longest_wait(names: &[&str], callers: usize) -> usize {
+    let server = Server::new();
+    let processes: Vec<_> = names.iter().map(|name| Process::new(&server, name)).collect();
+    let (turns, longest) = (Cell::new(0), Cell::new(0));
+    let take_turns = async |elector: LeaderElector| {
+        while turns.get() < TURNS {
+            let asked = turns.get();
+            let leadership = elector.lead("orders").await.unwrap();
+            longest.set(longest.get().max(turns.get() - asked));
+            turns.set(turns.get() + 1);
+            sleep(SECOND / 10).await;
+            leadership.release().await;
+        }
+    };
+    let electors = processes.iter().zip(names).flat_map(|(process, name)| {
+        // Chance decides among those that write at once.
+        process.disturb(|_| Some(Fault::Queued(Duration::from_millis(fastrand::u64(1..6)))));
+        vec![LeaderElector::new(process.locks.clone()).name(name).unwrap(); callers]
+    });
+    join_all(electors.map(take_turns)).await;
+    longest.get()
+}
+
+#[tokio::test(start_paused = true)]
+async fn processes_that_share_a_name_take_turns() {
+    for callers in [1, 4] {
+        let waited = longest_wait(&["host"; 3], callers).await;
+        // Usually it is below 30. If one process kept the lock until it has to yield, it would be over 90.
+        assert!(waited <= 60, "{callers}: {waited}");
+    }
+}
