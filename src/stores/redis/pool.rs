@@ -97,6 +97,7 @@ impl Pool {
 impl Settings {
     async fn connect(self, address: Address) -> Result<Arc<Connection>, LockError> {
         let (uses_tls, server) = (self.tls.is_some(), address.clone());
+        let user = self.login.username().unwrap_or("default").to_owned();
         let refuse =
             |problem: &str| LockError::ActionRequired(format!("cannot use Redis at {address}: {problem}"));
         let client = spawn_blocking(move || server.client(self.login, self.tls.as_ref()))
@@ -116,11 +117,6 @@ impl Settings {
             .get_multiplexed_async_connection_with_config(&config)
             .await
             .map_err(|error| explain_handshake(&address, &error, uses_tls))?;
-        // These commands are optional, because the user's ACL may forbid them. Without subscriptions, changes are noticed a little later.
-        let is_optional = |error: RedisError| match error.code() {
-            Some(_) => Ok(()),
-            None => Err(explain(&address, &error)),
-        };
         if self.checks_eviction {
             match redis::cmd("INFO").query_async::<String>(&mut connection).await {
                 Ok(info) if info.contains("maxmemory_policy:allkeys") => {
@@ -135,9 +131,22 @@ impl Settings {
                     )));
                 }
                 Ok(_) => {}
-                Err(error) => is_optional(error)?,
+                Err(error) if error.code() == Some("NOPERM") => {
+                    return Err(refuse(&format!(
+                        "the user may not run 'info', which shows whether this server may delete locks. Grant this right with \
+                         `ACL SETUSER {user} +info`"
+                    )));
+                }
+                // Some hosted servers and proxies lack the command, and their users cannot change that. `doctor` reports it.
+                Err(error) if error.code() == Some("ERR") => {}
+                Err(error) => return Err(explain(&address, &error)),
             }
         }
+        // The user's ACL may forbid subscriptions. Without them, changes are noticed a little later.
+        let is_optional = |error: RedisError| match error.code() {
+            Some(_) => Ok(()),
+            None => Err(explain(&address, &error)),
+        };
         for pattern in &self.patterns {
             connection.psubscribe(pattern).await.or_else(is_optional)?;
         }

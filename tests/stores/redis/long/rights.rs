@@ -100,6 +100,6 @@ async fn each_missing_right_is_named_or_not_needed() {
     // `shards` tests `+asking`, which only a moving slot needs.
     assert_eq!(
         optional.join(" "),
-        "&fw:lock:* &__keyspace@*__:fw:lock:* +evalsha +hpexpireat +publish +psubscribe +info +asking"
+        "&fw:lock:* &__keyspace@*__:fw:lock:* +evalsha +hpexpireat +publish +psubscribe +asking"
     );
 }
