@@ -23,6 +23,7 @@ use super::{
     identity::Credentials,
     tcp,
 };
+use crate::support::certificate;
 
 /// Makes a connection that is ready for requests.
 pub(super) type Connector =
@@ -77,14 +78,7 @@ pub(super) fn connector(config: &Config, credentials: &Credentials) -> Result<Co
 /// Adds advice to certificate errors, for which rustls gives only a name. Unlike kubectl, it does not accept a server's certificate as CA.
 fn explain_distrust(error: BoxError) -> BoxError {
     let text = causes(&*error);
-    let advice = if text.contains("UnknownIssuer") {
-        "The kubeconfig must have the CA that signed the server's certificate. The server's own certificate is not enough"
-    } else if text.contains("CaUsedAsEndEntity") {
-        "The server's own certificate is that of a CA. Give the server a certificate that this CA has signed"
-    } else {
-        return error;
-    };
-    format!("{text}. {advice}").into()
+    certificate::advice(&text, "the kubeconfig").map_or(error, |advice| format!("{text}. {advice}").into())
 }
 
 /// Installs a default TLS provider if none is set. Without one, rustls panics if another dependency enables a second provider.

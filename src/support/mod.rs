@@ -2,6 +2,7 @@
 
 pub(crate) mod address;
 pub(crate) mod backoff;
+pub(crate) mod certificate;
 pub(crate) mod container;
 pub(crate) mod last_logged;
 pub(crate) mod log;

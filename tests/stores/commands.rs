@@ -234,7 +234,8 @@ async fn a_leader_that_renews_keeps_its_lock(user: &User) {
 }
 
 async fn all_cases_outside_kubernetes(user: &User) {
-    user.says("doctor --ttl=1h", 0, "ok    the store responds").await;
+    let report = user.says("doctor --ttl=1h", 0, "ok    the store responds").await;
+    assert!(report.contains("accepts writes"), "{report}");
     user.says("doctor --as=me", 2, "only for kubernetes").await;
     user.says("history orders", 1, "needs Leases and the operator")
         .await;

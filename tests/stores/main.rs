@@ -25,6 +25,8 @@ mod program;
 #[cfg(feature = "redis")]
 mod redis;
 #[cfg(all(feature = "cli", target_os = "linux"))]
+mod refused_certificates;
+#[cfg(all(feature = "cli", target_os = "linux"))]
 mod run;
 #[cfg(feature = "sqlite")]
 mod sqlite;

@@ -303,3 +303,16 @@ mod long {
         stays_the_leader(&locks, leadership).await;
     }
 }
+
+#[cfg(feature = "cli")]
+#[tokio::test]
+async fn doctor_fails_if_no_majority_confirms_a_write() {
+    let mongo = Mongo::start_with(&[]).await;
+    let failure = doc! { "code": 64, "errmsg": "waiting for replication timed out" };
+    let data = doc! { "failCommands": ["update"], "writeConcernError": failure };
+    let fail_point = doc! { "configureFailPoint": "failCommand", "mode": "alwaysOn", "data": data };
+    mongo.members[0].run_command(fail_point).await.unwrap();
+    let mut doctor = leasewarden_harness::leasewarden(&["doctor", "--ttl=1h", "--store", &mongo.url]);
+    let report = leasewarden_harness::output(&mut doctor).await;
+    report.assert(1, "fix   a test write has failed: no majority");
+}

@@ -7,6 +7,7 @@ mod sqlite;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    fmt::Display,
     sync::Arc,
     time::SystemTime,
 };
@@ -47,7 +48,7 @@ pub(crate) trait Admin: Send + Sync {
     /// Releases the lock in one step, but only if its holder and its expiry are still those of `seen`. Returns whether it did.
     async fn release_unchanged(&self, stream: &StreamName, seen: &LockState) -> Result<bool, LockError>;
 
-    /// Checks the settings and the rights that locks need in this store. It changes no lock.
+    /// Checks the settings and the rights that locks need in this store, and tries a write. It changes no lock.
     async fn check(&self) -> Vec<Finding>;
 }
 
@@ -60,4 +61,18 @@ pub(crate) enum Finding {
     Hint(String),
     /// A problem, and how to solve it. It makes the command fail.
     Fix(String),
+}
+
+impl Finding {
+    pub(crate) fn is_fix(&self) -> bool {
+        matches!(self, Self::Fix(_))
+    }
+
+    /// The result of a harmless write. Only that shows whether a store which answers reads can also grant a lock.
+    pub(crate) fn of_write(store: impl Display, written: Result<(), LockError>) -> Self {
+        match written {
+            Ok(()) => Self::Fine(format!("{store} accepts writes")),
+            Err(error) => Self::Fix(format!("a test write has failed: {error}")),
+        }
+    }
 }

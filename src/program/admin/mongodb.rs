@@ -89,6 +89,9 @@ impl Admin for MongoLockService {
         let rights = self.check_rights().await;
         let mut findings =
             rights.unwrap_or_else(|error| vec![Hint(format!("cannot check the rights: {error}"))]);
+        if !findings.iter().any(Finding::is_fix) {
+            findings.push(Finding::of_write("MongoDB", self.try_write().await));
+        }
         findings.push(
             self.check_replication()
                 .await
@@ -156,10 +159,19 @@ impl MongoLockService {
             .await
     }
 
+    /// Writes a token's document that belongs to no stream, because no name is empty. It expires like the others.
+    async fn try_write(&self) -> Result<(), LockError> {
+        let change = doc! { "$currentDate": { "time": true } };
+        let write = self
+            .connection
+            .call(|store| store.tokens.update_one(doc! { "_id": "" }, change).upsert(true));
+        write.await.map(drop)
+    }
+
     async fn check_rights(&self) -> Result<Vec<Finding>, LockError> {
         if self.connection.url.credential.is_none() {
-            let read = self.connection.call(|store| store.locks.find_one(doc! {})).await;
-            return Ok(Vec::from_iter(read.err().map(|error| Fix(error.to_string()))));
+            // The test write shows whether the server needs a login.
+            return Ok(Vec::new());
         }
         let status = self
             .run_command(doc! { "connectionStatus": 1, "showPrivileges": true })

@@ -34,6 +34,9 @@ const PAGE: usize = 100;
 const READ_FREE_AGAIN: Duration = Duration::from_secs(10);
 
 static RIGHTS: Script = Script::new(include_str!("rights.lua"));
+/// A write that leaves nothing behind, and changes no field of a lock.
+static WRITE: Script =
+    Script::new("redis.call('HSET', KEYS[2], 'doctor', '') redis.call('HDEL', KEYS[2], 'doctor')");
 
 pub(crate) struct RedisAdmin {
     locks: RedisLockService,
@@ -109,9 +112,17 @@ impl Admin for RedisAdmin {
             Err(error) => return vec![Finding::Fix(error.to_string())],
         };
         let mut findings = self.check_rights().await;
+        let has_rights = !findings.iter().any(Finding::is_fix);
         for master in masters {
+            if has_rights {
+                findings.extend(self.try_write(&master).await);
+            }
             match self.query_at(&master, &redis::cmd("INFO")).await {
                 Ok(info) => findings.extend(check_settings(&master, &self.locks.link.url.kind, &info)),
+                Err(error) if error.to_string().contains("unknown command") => findings.push(Finding::Hint(format!(
+                    "{master} has no command INFO, so eviction and persistence are not checked. Make sure that its maxmemory-policy is \
+                     noeviction, or there can be two leaders"
+                ))),
                 Err(error) => findings.push(Finding::Hint(format!(
                     "cannot check eviction and persistence: {error}"
                 ))),
@@ -211,6 +222,13 @@ impl RedisAdmin {
         }))
     }
 
+    /// `None` if the master has no locks. In a cluster, a prefix with a hash tag puts them all on one master.
+    async fn try_write(&self, master: &Address) -> Option<Finding> {
+        let mut keys = (0..10_000).map(|number| format!("{}doctor-{number}", self.locks.prefix));
+        let key = keys.find(|key| self.locks.link.master_of(key).as_ref() == Some(master))?;
+        Some(Finding::of_write(master, self.locks.eval(&WRITE, &key, "").await))
+    }
+
     async fn check_rights(&self) -> Vec<Finding> {
         let (key, channels) = (
             format!("{}doctor", self.locks.prefix),
@@ -283,12 +301,6 @@ fn check_settings(master: &Address, kind: &Kind, info: &InfoDict) -> Vec<Finding
         )));
     }
     let number = |name| info.get::<u64>(name).unwrap_or(0);
-    if (1..number("used_memory")).contains(&number("maxmemory")) && field("maxmemory_policy") == "noeviction"
-    {
-        findings.push(Finding::Fix(format!(
-            "{master} is full, so it grants no lock. Raise maxmemory"
-        )));
-    }
     if number("connected_slaves") > 0
         && field("cluster_enabled") != "1"
         && field("min_slaves_good_slaves").is_empty()

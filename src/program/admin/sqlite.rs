@@ -146,7 +146,14 @@ impl Admin for LockFile {
             };
         }
         let findings = self.call(|table| check(table)).await;
-        findings.unwrap_or_else(|error| vec![Finding::Fix(error.to_string())])
+        let mut findings = findings.unwrap_or_else(|error| vec![Finding::Fix(error.to_string())]);
+        if !findings.iter().any(Finding::is_fix) {
+            findings.push(Finding::of_write(
+                "the lock file",
+                self.call(|table| rewrite_header(table)).await,
+            ));
+        }
+        findings
     }
 }
 
@@ -211,4 +218,12 @@ fn check(table: &Table<'_>) -> Result<Vec<Finding>> {
         ))
     };
     Ok(vec![rights(table.file), integrity])
+}
+
+/// Writes a value again that the file already has. Like each write, that needs space for the journal.
+fn rewrite_header(table: &Table<'_>) -> Result<()> {
+    let version: i32 = table
+        .connection
+        .pragma_query_value(None, "user_version", |row| row.get(0))?;
+    table.connection.pragma_update(None, "user_version", version)
 }

@@ -16,7 +16,7 @@ use crate::{StreamName, Ttl};
 /// failing work, overdue leaders, locks that have expired without a new leader, the
 /// operator, and webhooks that can delay or reject a renewal. If you name a stream,
 /// it also says whether the stream exists, and whether a watchdog watches its work.
-/// It changes nothing. `leasewarden selftest` tries a real lock.
+/// It tries a write, but changes no lock. `leasewarden selftest` tries a real lock.
 ///
 /// With --store, it checks the settings that matter in that store, such as
 /// eviction, persistence and rights.
@@ -39,9 +39,9 @@ pub(crate) struct Args {
     #[arg(long = "as", value_name = "USER")]
     pub(crate) user: Option<String>,
 
-    /// The TTL that your programs use.
-    #[arg(long, env = "LEASEWARDEN_TTL", value_name = "DURATION", value_parser = ttl, default_value = "15s")]
-    pub(crate) ttl: Ttl,
+    /// The TTL that your programs use. If you name a stream, the TTL in its Lease replaces the default [default: 15s]
+    #[arg(long, env = "LEASEWARDEN_TTL", value_name = "DURATION", value_parser = ttl)]
+    pub(crate) ttl: Option<Ttl>,
 
     #[command(flatten)]
     pub(crate) store: Store,

@@ -14,11 +14,12 @@ use super::{
     leases,
     permissions::Permissions,
     records,
-    timing::{self, clock_difference},
+    timing::{self, clock_difference, unreachable},
 };
 use crate::{
     Ttl, cluster,
     crd::ChangeStreamLeader,
+    lock::pause_reason,
     program::{
         admin::{
             Finding::{self, Fine, Fix, Hint},
@@ -59,7 +60,8 @@ pub(crate) async fn run(args: Args) -> Result<bool, Box<dyn Error>> {
                 "--as is only for kubernetes. Put the user into the URL of --store",
             ));
         }
-        report(records::check(store, args.stream.as_ref(), args.ttl).await)?;
+        let ttl = args.ttl.unwrap_or(Ttl::DEFAULT);
+        report(records::check(store, args.stream.as_ref(), ttl).await)?;
         return Ok(is_fine);
     }
     let (mut config, naming) = args.store.locks.config().await?;
@@ -74,7 +76,11 @@ pub(crate) async fn run(args: Args) -> Result<bool, Box<dyn Error>> {
             &version.minor,
         )])?,
         Err(error) => {
-            let text = format!("{}: {}. {UNREACHABLE}", config.cluster_url, explain(error));
+            let text = format!(
+                "{}: {}",
+                config.cluster_url,
+                unreachable(&explain(error), UNREACHABLE)
+            );
             report(vec![Fix(text)])?;
             return Ok(false);
         }
@@ -82,7 +88,12 @@ pub(crate) async fn run(args: Args) -> Result<bool, Box<dyn Error>> {
     let streams = streams.following(args.stream.as_ref()).await?;
     let streams = streams.or_foreign(args.stream.as_ref()).await;
     let lease = args.stream.as_ref().map(|stream| streams.lease_name(stream));
-    report(vec![clock(streams.now()), latency(&streams, args.ttl).await])?;
+    let ttl = match (args.ttl, &lease) {
+        (None, Some(lease)) => ttl_of(&streams, lease).await,
+        (ttl, _) => ttl,
+    };
+    let ttl = ttl.unwrap_or(Ttl::DEFAULT);
+    report(vec![clock(streams.now()), latency(&streams, ttl).await])?;
     let permissions = Permissions {
         user: cluster::client(&config)?,
         streams: &streams,
@@ -101,9 +112,35 @@ pub(crate) async fn run(args: Args) -> Result<bool, Box<dyn Error>> {
         report(vec![Hint(text.to_owned())])?;
     }
     report(leases::check(&streams, &names, args.stream.as_ref()).await)?;
-    report(operator(&streams).await)?;
-    report(webhooks(&streams.client, args.ttl).await)?;
+    let mut forbidden = Vec::new();
+    for (what, checked) in [
+        ("the operator", operator(&streams).await),
+        ("webhooks", webhooks(&streams.client, ttl).await),
+    ] {
+        match checked {
+            Ok(findings) => report(findings)?,
+            Err(kube::Error::Api(status)) if status.code == 403 => forbidden.push(what),
+            Err(error) => report(vec![Hint(format!("cannot check {what}: {}", explain(error)))])?,
+        }
+    }
+    // Most users have rights in one namespace only, and should not ask for more.
+    if !forbidden.is_empty() {
+        let what = forbidden.join(" and ");
+        report(vec![Hint(format!(
+            "only a cluster administrator can check {what}"
+        ))])?;
+    }
     Ok(is_fine)
+}
+
+/// The TTL of the Lease's present or last leader. A pause and a minimum hold overwrite it. Other checks report a Lease that cannot be read.
+async fn ttl_of(streams: &LeaseReader, lease: &str) -> Option<Ttl> {
+    let lock = get_if_exists(&streams.api::<ObservedLease>(false), lease)
+        .await
+        .ok()??
+        .lock;
+    let has_led = pause_reason(&lock.term.as_ref()?.holder).is_none() && !lock.may_be_minimum_hold();
+    Ttl::new(lock.ttl.filter(|_| has_led)?).ok()
 }
 
 fn server(url: &http::Uri, version: &str, minor: &str) -> Finding {
@@ -135,12 +172,12 @@ async fn latency(streams: &LeaseReader, ttl: Ttl) -> Finding {
         Ok(_) => Ok(()),
         // A 403 counts as a reply, because programs need no permission for this Lease.
         Err(kube::Error::Api(status)) if status.code == 403 => Ok(()),
-        Err(error) => Err(format!("{}. {UNREACHABLE}", explain(error))),
+        Err(error) => Err(unreachable(&explain(error), UNREACHABLE)),
     };
     timing::latency("the API server", ttl, request).await
 }
 
-async fn operator(streams: &LeaseReader) -> Vec<Finding> {
+async fn operator(streams: &LeaseReader) -> kube::Result<Vec<Finding>> {
     let objects = streams
         .api::<ChangeStreamLeader>(false)
         .list(&ListParams::default().limit(1))
@@ -148,17 +185,20 @@ async fn operator(streams: &LeaseReader) -> Vec<Finding> {
     match objects {
         Ok(_) => {}
         Err(kube::Error::Api(status)) if status.code == 404 => {
-            return vec![Hint(
+            return Ok(vec![Hint(
                 "the operator is not installed. Locks do not need it. It adds `kubectl get csleaders`, earlier leaders and alerts".to_owned(),
-            )];
+            )]);
         }
-        Err(error) => return vec![Hint(format!("cannot check the operator: {}", explain(error)))],
+        // This needs only a right in the namespace, for which the user can ask.
+        Err(error) => {
+            return Ok(vec![Hint(format!(
+                "cannot check the operator: {}",
+                explain(error)
+            ))]);
+        }
     }
     let params = ListParams::default().labels(&format!("{}={}", HIDDEN.0, HIDDEN.1));
-    let mut leases = match streams.api::<ObservedLease>(true).list(&params).await {
-        Ok(leases) => leases.items,
-        Err(error) => return vec![Hint(format!("cannot check the operator: {}", explain(error)))],
-    };
+    let mut leases = streams.api::<ObservedLease>(true).list(&params).await?.items;
     // The chart names the operator's Lease after the Helm release, and appends "-leasewarden" if the release's name lacks that word.
     leases.retain(|lease| lease.name_any() == OPERATOR || lease.name_any().ends_with("leasewarden"));
     let finding = |lease: &ObservedLease| {
@@ -172,26 +212,24 @@ async fn operator(streams: &LeaseReader) -> Vec<Finding> {
         }
     };
     if leases.is_empty() {
-        return vec![Hint(format!(
+        return Ok(vec![Hint(format!(
             "the CRD of the operator is installed, but there is no Lease {OPERATOR} or leasewarden. If the operator is not running, \
              `kubectl get csleaders` is out of date"
-        ))];
+        ))]);
     }
-    leases.iter().map(finding).collect()
+    Ok(leases.iter().map(finding).collect())
 }
 
-async fn webhooks(client: &Client, ttl: Ttl) -> Vec<Finding> {
+async fn webhooks(client: &Client, ttl: Ttl) -> kube::Result<Vec<Finding>> {
     let mut findings = Vec::new();
     for kind in ["mutating", "validating"] {
-        match webhooks_of(client, kind).await {
-            Ok(webhooks) => findings.extend(webhooks.map(|webhook| judge(&webhook, kind, ttl))),
-            Err(error) => findings.push(Hint(format!("cannot check {kind} webhooks: {}", explain(error)))),
-        }
+        let webhooks = webhooks_of(client, kind).await?;
+        findings.extend(webhooks.map(|webhook| judge(&webhook, kind, ttl)));
     }
     if findings.is_empty() {
         findings.push(Fine("no webhook can delay or reject a renewal".to_owned()));
     }
-    findings
+    Ok(findings)
 }
 
 /// The webhooks of this kind that see Leases.

@@ -2,14 +2,18 @@
 
 use std::collections::BTreeSet;
 
-use k8s_openapi::api::{authorization::v1::SelfSubjectRulesReview, coordination::v1::Lease};
+use jiff::Timestamp;
+use k8s_openapi::{
+    api::{authorization::v1::SelfSubjectRulesReview, coordination::v1::Lease},
+    apimachinery::pkg::apis::meta::v1::MicroTime,
+};
 use kube::{Api, Client, api::PostParams};
 
 use crate::{
-    lease::Access,
+    lease::{Access, protocol::wire::LABELS},
     program::{
         admin::Finding::{self, Fine, Fix, Hint},
-        observe::{LeaseReader, explain},
+        observe::{LeaseReader, explain, get_if_exists},
     },
 };
 
@@ -31,13 +35,7 @@ impl Permissions<'_> {
             return Some(problem);
         }
         // Few programs may read namespaces, so also create a Lease in a dry run. That fails with 404 if the namespace is missing.
-        let mut lease = Lease::default();
-        lease.metadata.generate_name = Some("leasewarden-doctor-".to_owned());
-        let dry_run = PostParams {
-            dry_run: true,
-            ..PostParams::default()
-        };
-        match self.leases().create(&dry_run, &lease).await {
+        match self.dry_run(None).await {
             Err(kube::Error::Api(status)) if status.code == 404 => {
                 Some(format!("{}. Choose another one with --namespace", status.message))
             }
@@ -81,12 +79,41 @@ impl Permissions<'_> {
         let all = names.is_empty().then_some(None);
         let mut findings = Vec::new();
         for name in names.iter().map(|name| Some(name.as_str())).chain(all) {
-            findings.push(match self.access().missing(&VERBS, name).await {
+            let finding = match self.access().missing(&VERBS, name).await {
                 Ok(missing) => judge(&missing, &self.streams.namespace, name),
                 Err(error) => return vec![Fix(format!("cannot check the permissions: {}", explain(error)))],
-            });
+            };
+            let may_write = !finding.is_fix();
+            findings.push(finding);
+            if may_write && let Err(error) = self.dry_run(name).await {
+                findings.push(refused_write(error));
+            }
         }
         findings
+    }
+
+    /// Renews the Lease, or creates it if it is missing, in a dry run. A quota, a policy or a webhook may refuse what the permissions allow.
+    async fn dry_run(&self, name: Option<&str>) -> kube::Result<()> {
+        let leases = self.leases();
+        let dry_run = PostParams {
+            dry_run: true,
+            ..PostParams::default()
+        };
+        if let Some(name) = name
+            && let Some(mut lease) = get_if_exists(&leases, name).await?
+        {
+            lease.spec.get_or_insert_default().renew_time = Some(MicroTime(Timestamp::now()));
+            return unless_overtaken(leases.replace(name, &dry_run, &lease).await);
+        }
+        let mut lease = Lease::default();
+        lease.metadata.name = name.map(str::to_owned);
+        lease.metadata.generate_name = name.is_none().then(|| "leasewarden-doctor-".to_owned());
+        lease.metadata.labels = Some(
+            LABELS
+                .map(|(key, value)| (key.to_owned(), value.to_owned()))
+                .into(),
+        );
+        unless_overtaken(leases.create(&dry_run, &lease).await)
     }
 
     fn access(&self) -> Access<'_> {
@@ -99,6 +126,25 @@ impl Permissions<'_> {
     fn leases(&self) -> Api<Lease> {
         Api::namespaced(self.user.clone(), &self.streams.namespace)
     }
+}
+
+/// A conflict is no problem: it shows that a replica has just written the Lease.
+fn unless_overtaken(written: kube::Result<Lease>) -> kube::Result<()> {
+    match written {
+        Err(kube::Error::Api(status)) if status.code == 409 => Ok(()),
+        written => written.map(drop),
+    }
+}
+
+fn refused_write(error: kube::Error) -> Finding {
+    Fix(match error {
+        // Do not use `explain`, which takes each 403 for a missing permission.
+        kube::Error::Api(status) => format!(
+            "a test write has failed: {}. If that names a quota, a policy or a webhook, ask an administrator to let it admit Leases",
+            status.message.trim_end_matches('.')
+        ),
+        error => format!("a test write has failed: {}", explain(error)),
+    })
 }
 
 fn judge(missing: &[&str], namespace: &str, name: Option<&str>) -> Finding {

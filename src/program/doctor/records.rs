@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::{
-    timing::{clock_difference, latency, long_hold},
+    timing::{clock_difference, latency, long_hold, unreachable},
     unknown, work,
 };
 use crate::{
@@ -24,12 +24,13 @@ pub(super) async fn check(store: Arc<dyn Admin>, only: Option<&StreamName>, ttl:
     let now = match store.now().await {
         Ok(now) => now,
         // Skip the other checks, because each further request would wait for the same time-out.
-        Err(LockError::Unknown(problem)) => return vec![Fix(format!("{problem}. {UNREACHABLE}"))],
+        Err(error @ LockError::Unknown(_)) => return vec![Fix(unreachable(&error, UNREACHABLE))],
         Err(error) => {
-            return [Fix(error.to_string())]
-                .into_iter()
-                .chain(store.check().await)
-                .collect();
+            let problem = error.to_string();
+            let mut others = store.check().await;
+            // If the connection is refused, each check fails with the same error.
+            others.retain(|other| !matches!(other, Fix(text) | Hint(text) if text.contains(&problem)));
+            return [Fix(problem)].into_iter().chain(others).collect();
         }
     };
     let mut findings = Vec::new();
@@ -44,7 +45,7 @@ pub(super) async fn check(store: Arc<dyn Admin>, only: Option<&StreamName>, ttl:
             .now()
             .await
             .map(drop)
-            .map_err(|error| format!("{error}. {UNREACHABLE}"))
+            .map_err(|error| unreachable(&error, UNREACHABLE))
     };
     findings.push(latency("the store", ttl, request).await);
     findings.extend(store.check().await);

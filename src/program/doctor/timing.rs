@@ -5,11 +5,12 @@ use std::time::{Duration, Instant};
 use jiff::Timestamp;
 
 use crate::{
-    Ttl,
+    LockError, Ttl,
     program::{
         admin::Finding::{self, Fine, Fix, Hint},
         print::short,
     },
+    support::certificate,
 };
 
 /// How many requests measure the latency.
@@ -25,6 +26,16 @@ pub(super) fn clock_difference(server: Timestamp) -> Option<String> {
     let difference = ahead.unsigned_abs();
     let way = if ahead.is_positive() { "ahead of" } else { "behind" };
     (difference >= Duration::from_secs(5)).then(|| format!("{difference:.0?} {way}"))
+}
+
+/// Adds `advice` on how to reach a server, unless the server has answered and the problem is its certificate.
+pub(super) fn unreachable(problem: &LockError, advice: &str) -> String {
+    let problem = problem.to_string();
+    if certificate::is_refused(&problem) {
+        problem
+    } else {
+        format!("{problem}. {advice}")
+    }
 }
 
 pub(super) async fn latency(

@@ -7,7 +7,7 @@ use mongodb::{
 };
 
 use super::record::RIGHTS;
-use crate::LockError;
+use crate::{LockError, support::certificate};
 
 pub(crate) const DUPLICATE_KEY: i32 = 11000;
 pub(crate) const UNAUTHORIZED: i32 = 13;
@@ -98,7 +98,9 @@ pub(super) fn without_primary(topology: &TopologyDescription) -> Option<LockErro
             "found no primary in the MongoDB replica set. It needs a majority of its members to elect one ({list})"
         ))
     } else {
-        LockError::Unknown(format!("cannot connect to MongoDB: {list}{}", advice(&list)))
+        let advice = certificate::advice(&list, "the option tlsCAFile").or_else(|| tls_advice(&list));
+        let advice = advice.map_or_default(|advice| format!(". {advice}"));
+        LockError::Unknown(format!("cannot connect to MongoDB: {list}{advice}"))
     })
 }
 
@@ -113,21 +115,17 @@ pub(crate) fn describe(server: &ServerInfo<'_>) -> String {
     }
 }
 
-fn advice(problems: &str) -> &'static str {
-    let has = |texts: &[&str]| texts.iter().any(|text| problems.contains(text));
-    if has(&["UnknownIssuer", "BadSignature"]) {
-        ". Name the CA of the server's certificate with the option tlsCAFile"
-    } else if has(&[
+/// A server that disagrees about TLS often just closes the connection.
+fn tls_advice(problems: &str) -> Option<String> {
+    let closed = [
         "end of file",
         "eof",
         "close_notify",
         "reset by peer",
         "Broken pipe",
         "fatal alert",
-    ]) {
-        // A server that disagrees about TLS often just closes the connection.
-        ". Check whether the server needs TLS (the option tls) and a client certificate (tlsCertificateKeyFile)"
-    } else {
-        ""
-    }
+    ];
+    closed.iter().any(|text| problems.contains(text)).then(|| {
+        "Check whether the server needs TLS (the option tls) and a client certificate (tlsCertificateKeyFile)".to_owned()
+    })
 }

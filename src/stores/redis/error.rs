@@ -3,7 +3,10 @@
 use redis::{ErrorKind, RedisError};
 
 use super::{pool::TIMEOUT, url::Address};
-use crate::lock::{LockError, chain};
+use crate::{
+    lock::{LockError, chain},
+    support::certificate,
+};
 
 /// Substrings of the errors that only a person can fix, each with its advice. Most of these errors have only the generic code `ERR`.
 const LASTING: [(&str, &str); 8] = [
@@ -30,6 +33,20 @@ const LASTING: [(&str, &str); 8] = [
 ];
 const GRANT: &str = "Grant this right with ACL SETUSER";
 
+/// Substrings of the errors with which a server refuses all writes, each with its advice. These may end by themselves.
+const REFUSED_WRITES: [(&str, &str); 4] = [
+    (
+        "MISCONF",
+        "It cannot save its data, so check the space and the permissions of its folder",
+    ),
+    ("NOREPLICAS", "Start its replicas, or lower min-replicas-to-write"),
+    ("'maxmemory'", "Raise maxmemory"),
+    (
+        "read only replica",
+        "Unless a failover is under way, name the master in the URL, or use redis+sentinel://",
+    ),
+];
+
 /// Possibly transient errors become [`LockError::Unknown`], because a standby gives up after a TTL of [`LockError::ActionRequired`].
 pub(super) fn explain(address: &Address, error: &RedisError) -> LockError {
     let text = chain(error).replace('`', "'");
@@ -39,6 +56,15 @@ pub(super) fn explain(address: &Address, error: &RedisError) -> LockError {
         .next()
         .unwrap_or_default()
         .trim_end_matches('.');
+    if let Some((_, advice)) = REFUSED_WRITES.iter().find(|(part, _)| text.contains(part)) {
+        // Cut off the place in the script, which is of no use to the reader.
+        let text = text
+            .split(" script: ")
+            .next()
+            .unwrap_or_default()
+            .trim_end_matches('.');
+        return LockError::Unknown(format!("Redis at {address} refuses writes: {text}. {advice}"));
+    }
     let advice = match (error.kind(), error.code()) {
         (_, Some("NOAUTH" | "WRONGPASS")) => Some(
             "Check USER:PASSWORD@ in the URL, or for a Sentinel the options sentinel_username and sentinel_password",
@@ -73,9 +99,11 @@ pub(super) fn explain_handshake(address: &Address, error: &RedisError, uses_tls:
         return explained;
     }
     let text = explained.to_string();
+    if let Some(advice) = certificate::advice(&text, "the option ssl_ca_certs") {
+        return LockError::Unknown(format!("{text}. {advice}"));
+    }
     let is_closed = error.is_connection_dropped() || text.contains("fatal alert");
     let advice = match uses_tls {
-        true if text.contains("UnknownIssuer") => "Name the file of its CA with the option ssl_ca_certs",
         true if is_closed => {
             "If it wants a client certificate, check the options ssl_certfile and ssl_keyfile"
         }

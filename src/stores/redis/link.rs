@@ -227,7 +227,7 @@ impl Link {
         Ok(())
     }
 
-    pub(super) fn master_of(&self, key: &str) -> Option<Address> {
+    pub(crate) fn master_of(&self, key: &str) -> Option<Address> {
         self.topology.borrow().master_of(key).cloned()
     }
 

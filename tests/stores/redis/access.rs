@@ -118,6 +118,7 @@ async fn names_a_missing_right_and_blocks_nobody(server: Redis) {
     for (change, cause) in [
         ("resetkeys ~fw:*", "~{fw:lock:*}:token"),
         ("-eval", "'eval'"),
+        ("-info", "ACL SETUSER locks +info"),
         ("-time", "'time'"),
         ("-hset", "'hset'"),
         ("-pexpireat", "'pexpireat'"),
@@ -127,11 +128,7 @@ async fn names_a_missing_right_and_blocks_nobody(server: Redis) {
         is_refused(&url, cause).await;
         assert_eq!(server.ask::<usize>(&["DBSIZE"]).await, 0, "{change}");
     }
-    send(
-        &server,
-        "ACL SETUSER locks +pexpireat resetchannels -info -hpexpireat",
-    )
-    .await;
+    send(&server, "ACL SETUSER locks +pexpireat resetchannels -hpexpireat").await;
     works(&url).await;
 }
 
@@ -153,7 +150,10 @@ async fn doctor_checks_rights_persistence_and_eviction() {
     for (change, is_healthy, says) in [
         ("PING", true, "has the rights"),
         ("PING", true, "appendonly yes"),
-        ("ACL SETUSER locks resetchannels", true, "&fw:lock:*"),
+        ("CONFIG SET min-replicas-to-write 1", false, "Start its replicas"),
+        ("CONFIG SET min-replicas-to-write 0", true, "accepts writes"),
+        ("ACL SETUSER locks -info", false, "ACL SETUSER locks +info"),
+        ("ACL SETUSER locks +info resetchannels", true, "&fw:lock:*"),
         ("ACL SETUSER locks -eval", false, "+eval."),
         ("ACL SETUSER locks +eval -evalsha", true, "+evalsha, so"),
         ("CONFIG SET maxmemory 1", false, "Raise maxmemory"),
@@ -176,6 +176,38 @@ async fn doctor_checks_rights_persistence_and_eviction() {
         assert_eq!(succeeded, is_healthy, "{change}: {output}");
     }
     assert_eq!(server.ask::<usize>(&["DBSIZE"]).await, 0);
+}
+
+#[tokio::test]
+async fn a_server_without_info_grants_locks_and_doctor_says_what_is_unchecked() {
+    let server = Redis::start("rename-command INFO \"\"").await;
+    works(&server.url()).await;
+    let (succeeded, output) = finish(&server.url(), &["doctor", "--ttl=1h"]).await;
+    assert!(succeeded && output.contains("has no command INFO"), "{output}");
+}
+
+#[tokio::test]
+async fn doctor_names_each_master_that_cannot_save_its_snapshot() {
+    let nodes: [Redis; 2] = cluster().await;
+    for node in &nodes {
+        let [_, folder]: [String; 2] = node.ask(&["CONFIG", "GET", "dir"]).await;
+        std::fs::create_dir(format!("{folder}/dump.rdb")).unwrap();
+        node.ask::<()>(&["CONFIG", "SET", "save", "3600 1"]).await;
+        send(node, "BGSAVE").await;
+        node.waits_until_info_has("rdb_last_bgsave_status:err").await;
+    }
+    let url = format!("redis+cluster://{}", address(&nodes[0]));
+    let (succeeded, output) = finish(&url, &["doctor", "--ttl=1h"]).await;
+    assert!(
+        !succeeded && output.contains("It cannot save its data"),
+        "{output}"
+    );
+    for node in &nodes {
+        assert!(
+            output.contains(&format!("{} refuses writes", address(node))),
+            "{output}"
+        );
+    }
 }
 
 #[tokio::test]

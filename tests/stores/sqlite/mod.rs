@@ -41,6 +41,22 @@ async fn two_processes_with_one_id_do_not_share_a_token() {
     assert!(third.token > second.token);
 }
 
+/// A limit on the size of files stands for a full disk. The pipe keeps the output from that limit.
+#[cfg(all(feature = "cli", target_os = "linux"))]
+#[tokio::test]
+async fn doctor_reports_a_full_disk() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("locks.db");
+    drop(SqliteLockService::open(&file).unwrap());
+    let mut shell = leasewarden_harness::command("sh");
+    let script = r#"(trap '' XFSZ; ulimit -f 0; exec "$0" doctor --ttl=1h --store "local:$1") 2>&1 | cat"#;
+    shell
+        .args(["-c", script])
+        .args([leasewarden_harness::built("leasewarden"), file]);
+    let report = leasewarden_harness::output(&mut shell).await.stdout;
+    assert!(report.contains("fix   a test write has failed"), "{report}");
+}
+
 #[tokio::test]
 async fn a_file_with_other_locks_is_refused() {
     let folder = tempfile::tempdir().unwrap();

@@ -151,11 +151,15 @@ fn every_value_that_a_page_names_exists() {
 
 /// The YAML files in a folder, and the YAML code blocks of its pages.
 fn manifests(folder: &Path) -> Vec<String> {
-    let paths = std::fs::read_dir(folder).unwrap().map(|file| file.unwrap().path());
+    let paths = std::fs::read_dir(folder)
+        .unwrap()
+        .map(|file| file.unwrap().path());
     let of_path = |path: &Path| match path.extension().and_then(|extension| extension.to_str()) {
         Some("md") => blocks(&read(path)),
         Some("yaml") => vec![read(path)],
-        None if path.is_dir() && !path.ends_with("target") && !path.ends_with("node_modules") => manifests(path),
+        None if path.is_dir() && !path.ends_with("target") && !path.ends_with("node_modules") => {
+            manifests(path)
+        }
         _ => Vec::new(),
     };
     paths.flat_map(|path| of_path(&path)).collect()
@@ -175,11 +179,18 @@ fn containers(value: &Value) -> Vec<&Value> {
 fn each_container_of_the_manual_and_the_examples_has_requests() {
     let mut checked = 0;
     let manifests = ["docs", "examples"].map(|folder| manifests(&root().join(folder)));
-    for manifest in manifests.concat().iter().filter(|text| text.contains("ontainers:")) {
+    for manifest in manifests
+        .concat()
+        .iter()
+        .filter(|text| text.contains("ontainers:"))
+    {
         let objects: Vec<Value> = serde_saphyr::from_multiple(manifest).unwrap();
         for container in objects.iter().flat_map(containers) {
             let requests = &container["resources"]["requests"];
-            assert!(requests["cpu"].is_string() && requests["memory"].is_string(), "{container}");
+            assert!(
+                requests["cpu"].is_string() && requests["memory"].is_string(),
+                "{container}"
+            );
             checked += 1;
         }
     }
