@@ -1,8 +1,9 @@
-//! Chooses the cluster, as kubectl does.
+//! Chooses the cluster, as kubectl does. Unlike kubectl, it never falls back from an unusable kubeconfig to the Pod's cluster.
 
 use std::{
     env,
     error::Error,
+    ffi::OsStr,
     io,
     path::{Path, PathBuf},
     time::Duration,
@@ -18,7 +19,7 @@ use super::{
     error::{causes, first_line},
     oidc,
 };
-use crate::support::{runtime::runtime, telemetry::LEASE};
+use crate::support::runtime::runtime;
 
 /// How long [`log_in`] keeps the credentials cached for the first client.
 const FIRST_CLIENT: Duration = Duration::from_secs(60);
@@ -31,7 +32,8 @@ const FIRST_CLIENT: Duration = Duration::from_secs(60);
 /// See [`LeaseLockService::builder`](crate::LeaseLockService::builder) for an example.
 ///
 /// # Errors
-/// [`ClusterError`] if there is no cluster, or if the kubeconfig cannot be used.
+/// [`ClusterError`] if there is no cluster, or if the kubeconfig cannot be used. In a Pod, too, a missing file in `$KUBECONFIG` or an empty
+/// kubeconfig is an error, because it may be meant for another cluster.
 pub async fn config() -> Result<Config, ClusterError> {
     config_from(None, None).await
 }
@@ -54,21 +56,17 @@ pub async fn config() -> Result<Config, ClusterError> {
 /// # Errors
 /// As for [`config`], and if the file or the context does not exist.
 pub async fn config_from(kubeconfig: Option<&Path>, context: Option<&str>) -> Result<Config, ClusterError> {
-    let warn = |warning: &str| tracing::warn!(target: LEASE, "{warning}");
-    log_in(find(kubeconfig.map(Path::to_owned), context.map(str::to_owned), warn).await?).await
+    log_in(find(kubeconfig.map(Path::to_owned), context.map(str::to_owned)).await?).await
 }
 
 pub(super) fn is_in_a_pod() -> bool {
     env::var_os("KUBERNETES_SERVICE_HOST").is_some_and(|host| !host.is_empty())
 }
 
-/// The first half of [`config_from`]: it runs no plugin yet. `warn` is for callers that may have no log.
-pub(crate) async fn find(
-    file: Option<PathBuf>,
-    context: Option<String>,
-    warn: fn(&str),
-) -> Result<Config, ClusterError> {
-    let (files, from) = files(file);
+/// The first half of [`config_from`]: it runs no plugin yet.
+pub(crate) async fn find(file: Option<PathBuf>, context: Option<String>) -> Result<Config, ClusterError> {
+    let listed = env::var_os("KUBECONFIG").filter(|listed| !listed.is_empty());
+    let (files, from) = files(file, listed.as_deref());
     let kubeconfig = read_all(&files).map_err(|problem| unusable(&from, &problem))?;
     let config = match context.or_else(|| kubeconfig.current_context.clone()) {
         Some(context) => {
@@ -88,20 +86,20 @@ pub(crate) async fn find(
             }
             config
         }
-        None if is_in_a_pod() => {
-            // Fall back as kubectl does, because programs may rely on that. Warn, because the file may be meant for another cluster.
-            if !files.is_empty() {
-                warn(&format!(
-                    "{from} is empty or has no current context, so this program uses the cluster of its Pod. To use another cluster, \
-                     correct that file"
-                ));
-            }
+        None if is_in_a_pod() && listed.is_none() && files.is_empty() => {
             Config::incluster().map_err(|error| {
                 ClusterError(format!(
                     "cannot use the Pod's service account: {}. Does the Pod set automountServiceAccountToken: false?",
                     causes(&error)
                 ))
             })?
+        }
+        // The file may be meant for another cluster, where other replicas have their locks.
+        None if is_in_a_pod() => {
+            return Err(ClusterError(format!(
+                "{from} is missing, is empty or has no current context. Correct it. To use the cluster of this Pod, name no kubeconfig, \
+                 and have no ~/.kube/config"
+            )));
         }
         None if kubeconfig.contexts.is_empty() => {
             return Err(ClusterError(format!(
@@ -135,19 +133,20 @@ pub(crate) async fn log_in(config: Config) -> Result<Config, ClusterError> {
 }
 
 /// Returns the files to read, and their name for error messages.
-fn files(file: Option<PathBuf>) -> (Vec<PathBuf>, String) {
+fn files(file: Option<PathBuf>, listed: Option<&OsStr>) -> (Vec<PathBuf>, String) {
     if let Some(file) = file {
         let name = file.display().to_string();
         return (vec![file], name);
     }
-    let several = env::var_os("KUBECONFIG").unwrap_or_default();
-    let listed = env::split_paths(&several).filter(|file| !file.as_os_str().is_empty());
     let home = env::home_dir().map(|home| home.join(".kube/config"));
-    let (files, name) = match listed.collect::<Vec<_>>() {
-        none if none.is_empty() => (Vec::from_iter(home), "~/.kube/config"),
-        listed => (listed, "the kubeconfig in $KUBECONFIG"),
+    let (files, name) = match listed {
+        Some(listed) => (
+            env::split_paths(listed).collect(),
+            "the kubeconfig in $KUBECONFIG",
+        ),
+        None => (Vec::from_iter(home), "~/.kube/config"),
     };
-    // Skip missing files, as kubectl does. kube would fail on them.
+    // Skip missing files and empty names, as kubectl does. kube would fail on them.
     let exists =
         |file: &PathBuf| !matches!(file.metadata(), Err(error) if error.kind() == io::ErrorKind::NotFound);
     (files.into_iter().filter(exists).collect(), name.to_owned())

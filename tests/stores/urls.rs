@@ -127,6 +127,7 @@ fn a_wrong_url_is_refused_with_the_right_spelling() {
         ("redis://localhost?ssl_ca_certs=ca.pem", "rediss://"),
         ("redis://localhost?db=3", "redis://HOST/3"),
         ("redis://localhost/2?database=3", "redis://HOST/3"),
+        ("redis://localhost?keyPrefix=shop:", "--name-prefix"),
         ("redis://localhost?password=secret", "USER:PASSWORD@"),
         ("redis+unix:///socket?password=secret", "pass=PASSWORD"),
         ("redis://user:1?secret@localhost", "%3F"),

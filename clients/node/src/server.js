@@ -27,7 +27,7 @@ class LockError extends Error {
  */
 function checkTarget(url, stream) {
   if (typeof stream !== "string") throw new TypeError(`the stream's name must be a string, but is ${stream}`);
-  const address = (url || process.env.LEASEWARDEN_URL || "http://127.0.0.1:7070").trim();
+  const address = (url ?? (process.env.LEASEWARDEN_URL || "http://127.0.0.1:7070")).trim();
   const [, scheme = "http://", host = "", path = ""] = ADDRESS.exec(address) ?? [];
   const origin = scheme.toLowerCase() + host;
   if (!URL.canParse(origin)) throw new TypeError("the server's address (LEASEWARDEN_URL) must look like http://127.0.0.1:7070");

@@ -2,36 +2,32 @@
 
 use std::{error::Error, path::PathBuf, time::Duration};
 
-use clap::builder::{OsStringValueParser, TypedValueParser};
 use jiff::{Span, SpanRelativeTo};
 
 use crate::{
     LeaseLockService, Ttl,
     cluster::{ClusterError, find, log_in},
     lease::Naming,
-    program::{print::without_secrets, process::warn, targets, usage::usage},
+    program::{print::without_secrets, targets, usage::usage},
 };
 
 /// The options of every subcommand that talks to a cluster.
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct Cluster {
     /// The kubeconfig to use. Default: $KUBECONFIG, then ~/.kube/config, then the Pod's service account.
-    #[arg(long, value_name = "FILE", value_parser = OsStringValueParser::new().map(PathBuf::from))]
+    #[arg(long, value_name = "FILE")]
     pub(crate) kubeconfig: Option<PathBuf>,
 
     /// The kubeconfig context to use. Default: the current context.
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", value_parser = not_empty)]
     pub(crate) context: Option<String>,
 }
 
 impl Cluster {
     /// Uses the given file and context, or else the environment.
     pub(crate) async fn config(self) -> Result<kube::Config, Box<dyn Error>> {
-        // Scripts pass `--context "$CONTEXT"`. If that is empty, kubectl uses the default.
-        let file = self.kubeconfig.filter(|file| !file.as_os_str().is_empty());
-        let context = self.context.filter(|name| !name.is_empty());
-        let is_chosen = file.is_some() || context.is_some();
-        let found = find(file, context, warn).await;
+        let is_chosen = self.kubeconfig.is_some() || self.context.is_some();
+        let found = find(self.kubeconfig, self.context).await;
         let config = found.map_err(|error| {
             if is_chosen {
                 usage(format!("{error}. Correct --kubeconfig or --context"))
@@ -47,12 +43,12 @@ impl Cluster {
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct Locks {
     /// The namespace of the Leases. Default: the namespace of the kubeconfig or the service account.
-    #[arg(long, short = 'n', env = "LEASEWARDEN_NAMESPACE", value_name = "NAME")]
+    #[arg(long, short = 'n', env = "LEASEWARDEN_NAMESPACE", value_name = "NAME", value_parser = not_empty)]
     pub(crate) namespace: Option<String>,
 
     /// The prefix of the Leases' names, if your programs set one. With different prefixes, several applications in a namespace can use
     /// the same stream names. In Redis, it is the start of the keys.
-    #[arg(long, env = "LEASEWARDEN_NAME_PREFIX", value_name = "PREFIX")]
+    #[arg(long, env = "LEASEWARDEN_NAME_PREFIX", value_name = "PREFIX", value_parser = not_empty)]
     pub(crate) name_prefix: Option<String>,
 
     /// Name the Lease exactly as the stream, such as 80807133.example.com, to share it with another library. Otherwise, a name with a dot
@@ -66,11 +62,11 @@ pub(crate) struct Locks {
 
 impl Locks {
     pub(crate) fn namespace(&self) -> Option<&str> {
-        self.namespace.as_deref().filter(|name| !name.is_empty())
+        self.namespace.as_deref()
     }
 
     pub(crate) fn name_prefix(&self) -> Option<&str> {
-        self.name_prefix.as_deref().filter(|prefix| !prefix.is_empty())
+        self.name_prefix.as_deref()
     }
 
     /// The cluster, with the chosen namespace as its default, and how its Leases are named.
@@ -83,8 +79,7 @@ impl Locks {
                 error
             }
         })?;
-        // Ignore an empty namespace, because its variable may be set but empty.
-        if let Some(namespace) = self.namespace.filter(|name| !name.is_empty()) {
+        if let Some(namespace) = self.namespace {
             config.default_namespace = namespace;
         }
         Ok((config, naming))
@@ -102,6 +97,14 @@ impl Locks {
         );
         Ok(LeaseLockService::builder(config).naming(&naming).build()?)
     }
+}
+
+/// For options that choose a lock. A script may pass `--context "$CONTEXT"` without that variable, and the default would be another lock.
+pub(super) fn not_empty(text: &str) -> Result<String, &'static str> {
+    if text.is_empty() {
+        return Err("it is empty. To use the default, leave the option out");
+    }
+    Ok(text.to_owned())
 }
 
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {

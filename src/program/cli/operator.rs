@@ -137,7 +137,7 @@ pub(crate) struct Args {
 
     /// The namespace of the Lease for that election. Default: $POD_NAMESPACE, or else the namespace of the kubeconfig or the service
     /// account.
-    #[arg(long, env = "LEASEWARDEN_LEADER_ELECTION_NAMESPACE", value_name = "NAME")]
+    #[arg(long, env = "LEASEWARDEN_LEADER_ELECTION_NAMESPACE", value_name = "NAME", value_parser = super::config::not_empty)]
     pub(crate) leader_election_namespace: Option<String>,
 
     /// The name of the Lease for that election. It must be the same for all replicas.

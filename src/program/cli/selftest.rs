@@ -31,7 +31,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 #[command(verbatim_doc_comment)]
 pub(crate) struct Args {
     /// The namespace of the Lease. Default: the namespace of the kubeconfig or the service account.
-    #[arg(long, short = 'n', env = "LEASEWARDEN_NAMESPACE", value_name = "NAME")]
+    #[arg(long, short = 'n', env = "LEASEWARDEN_NAMESPACE", value_name = "NAME", value_parser = super::config::not_empty)]
     namespace: Option<String>,
 
     #[command(flatten)]
@@ -39,16 +39,14 @@ pub(crate) struct Args {
 }
 
 pub(crate) fn run(args: Args) -> Result<(), Box<dyn Error>> {
-    let store = std::env::var("LEASEWARDEN_STORE").unwrap_or_default();
-    if !matches!(store.trim(), "" | "kubernetes") {
+    if std::env::var("LEASEWARDEN_STORE").is_ok_and(|store| store.trim() != "kubernetes") {
         return Err(usage(
             "LEASEWARDEN_STORE is set, but selftest works only with Leases. Unset it, or use `leasewarden doctor`",
         ));
     }
     block_on(async {
         let config = args.cluster.config().await?;
-        let namespace = args.namespace.filter(|name| !name.is_empty());
-        let namespace = namespace.unwrap_or_else(|| config.default_namespace.clone());
+        let namespace = args.namespace.unwrap_or_else(|| config.default_namespace.clone());
         let client = crate::cluster::client(&config)?;
         crate::program::admin::create_hidden(client, &namespace, STREAM).await;
         let locks = LeaseLockService::builder(config).namespace(&namespace).build()?;

@@ -21,8 +21,8 @@ use crate::{
     stores::{MongoLockService, RedisLockService, sqlite::file::folder},
 };
 
-/// The default of `XDG_STATE_HOME`, in the home folder.
-const STATE: &str = ".local/state";
+/// The file of `local`, in the user's folder for state.
+const LOCAL_FILE: &str = "leasewarden/locks.db";
 
 /// The options of the subcommands that work with locks in any store.
 #[derive(Debug, clap::Args)]
@@ -30,6 +30,7 @@ const STATE: &str = ".local/state";
 pub(crate) struct Store {
     /// Where the locks are: kubernetes, redis://HOST, mongodb://HOST/DATABASE, or local. local is a file for the programs of your user on
     /// this machine. If several users run them, use local:FILE. If the URL has a password, write the URL into a file, and use @FILE.
+    /// An empty value is an error.
     #[arg(
         long,
         env = "LEASEWARDEN_STORE",
@@ -137,7 +138,7 @@ impl Store {
     pub(crate) fn identity(&self) -> Result<Option<String>, Box<dyn Error>> {
         let url = self.url()?;
         let scope = match url.split(':').next() {
-            Some("" | "kubernetes") => return Ok(None),
+            Some("kubernetes") => return Ok(None),
             // Include the boot id, because on another node the same path is another file.
             Some("local") => fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default(),
             _ => self.locks.name_prefix().unwrap_or_default().to_owned(),
@@ -156,8 +157,21 @@ impl Store {
     /// Returns `None` if the locks are in Kubernetes.
     pub(crate) fn outside_kubernetes(&self) -> Result<Option<Arc<dyn Admin>>, Box<dyn Error>> {
         let store = self.url()?;
-        let (kind, rest) = store.split_once(':').unwrap_or((store, ""));
-        let is_kubernetes = matches!(kind, "" | "kubernetes");
+        let kind = store.split_once(':').map_or(store, |(kind, _)| kind);
+        let is_kubernetes = match kind {
+            // A variable or a Secret may not be filled yet. With the default store, this replica would lead beside the others.
+            _ if store.is_empty() => {
+                return Err(usage(
+                    "--store or LEASEWARDEN_STORE is empty. Name the store of the other replicas. For Leases, write kubernetes",
+                ));
+            }
+            "kubernetes" if store != kind => {
+                return Err(usage(
+                    "--store kubernetes takes no colon. Choose the cluster with --context, and the namespace with --namespace",
+                ));
+            }
+            kind => kind == "kubernetes",
+        };
         if !is_kubernetes && self.locks.namespace().is_some() {
             return Err(usage(
                 "--namespace is only for kubernetes. Leave it out, or unset LEASEWARDEN_NAMESPACE",
@@ -169,19 +183,7 @@ impl Store {
             ));
         }
         Ok(match kind {
-            _ if is_kubernetes => {
-                if !rest.is_empty() {
-                    warn(
-                        "--store ignores the text after the colon, and uses Kubernetes. Use --namespace or --context",
-                    );
-                } else if store.is_empty() {
-                    // Only warn, because scripts that pass `--store "$STORE"` may rely on the default.
-                    warn(
-                        "--store is empty, so the locks are in Kubernetes. If you want that, use --store kubernetes",
-                    );
-                }
-                None
-            }
+            "kubernetes" => None,
             "local" | "mongodb" | "mongodb+srv" if self.locks.name_prefix().is_some() => {
                 return Err(usage(
                     "--name-prefix is only for kubernetes and redis. To keep locks apart, use another file (local:FILE) or another \
@@ -235,8 +237,6 @@ pub(super) fn read_url(given: &str, what: &str) -> Result<String, Box<dyn Error>
         return Ok(trim(given));
     };
     match fs::read_to_string(file).map(|text| trim(&text)) {
-        // Refuse an empty file, such as a Secret that is not filled yet. With the default store, this replica could lead at the same
-        // time as one that uses the intended store.
         Ok(url) if url.is_empty() => Err(usage(format!(
             "cannot read {what} from {file}: the file is empty. Write the URL into it, or name another file after the @"
         ))),
@@ -249,12 +249,18 @@ pub(super) fn read_url(given: &str, what: &str) -> Result<String, Box<dyn Error>
 
 /// Finds the file of `local`, or of `local:FILE`, and keeps its path in `found`.
 fn local(given: Option<&str>, found: &OnceLock<PathBuf>) -> Result<LockFile, Box<dyn Error>> {
-    let name = given.unwrap_or_default();
-    let file = match name.strip_prefix("~/") {
+    let file = match given {
+        None => local_file()?,
+        Some("") => {
+            return Err(usage(
+                "--store names no file after the colon. Write local:FILE, or local for the default file",
+            ));
+        }
         // Shells do not replace a ~ in the middle of a word.
-        Some(rest) => home()?.join(rest),
-        None if name.is_empty() => local_file()?,
-        None => name.into(),
+        Some(name) => match name.strip_prefix("~/") {
+            Some(rest) => home()?.join(rest),
+            None => name.into(),
+        },
     };
     let full = std::path::absolute(&file)?;
     if full.is_dir() {
@@ -267,40 +273,44 @@ fn local(given: Option<&str>, found: &OnceLock<PathBuf>) -> Result<LockFile, Box
     let folder = folder(&full);
     // Report the folder only if it is certainly missing, or is a file. If this user may not look it up, the path may still be right.
     let is_no_folder = folder.is_file() || folder.try_exists().is_ok_and(|exists| !exists);
-    if is_no_folder && !name.is_empty() {
+    if is_no_folder && given.is_some() {
         return Err(usage(format!(
             "cannot use the lock file {}: there is no folder {}. Create it, or correct --store",
             full.display(),
             folder.display()
         )));
     }
-    let locks = LockFile::new(full.clone(), name.is_empty());
+    let locks = LockFile::new(full.clone(), given.is_none());
     let store = format!("local:{}", found.get_or_init(|| full).display());
     tracing::info!(target: targets::CLI_STORE, store, "the locks are in a file");
-    let doubt = match given {
-        Some("") => "--store names no file after the colon",
-        Some(_) if file.is_relative() => "the lock file depends on the current folder",
-        None if !home().is_ok_and(|home| file.starts_with(home.join(STATE).join("leasewarden"))) => {
-            "the lock file depends on XDG_STATE_HOME, which cron, for example, does not set"
-        }
-        _ => return Ok(locks),
-    };
-    warn(&format!(
-        "{doubt}. Programs with another file use other locks. To be sure, give all of them --store {store}"
-    ));
+    if file.is_relative() {
+        warn(&format!(
+            "the lock file depends on the current folder. Programs with another file use other locks. To be sure, give all of them \
+             --store {store}"
+        ));
+    }
     Ok(locks)
 }
 
 /// The file that the programs of a user share. It must outlive a restart of the machine, because fencing tokens must go on rising.
-fn local_file() -> Result<PathBuf, String> {
-    let given = std::env::var_os("XDG_STATE_HOME")
-        .map(PathBuf::from)
-        .filter(|folder| folder.is_absolute());
-    let folder = match given {
-        Some(folder) => folder,
-        None => home()?.join(STATE),
-    };
-    Ok(folder.join("leasewarden").join("locks.db"))
+///
+/// `XDG_STATE_HOME` does not move it, because cron, for example, does not set that variable.
+fn local_file() -> Result<PathBuf, Box<dyn Error>> {
+    let file = home()?.join(".local/state").join(LOCAL_FILE);
+    // Up to 0.1.6, the variable did move the file, so a leader may still use that one.
+    if let Some(folder) = std::env::var_os("XDG_STATE_HOME").map(PathBuf::from)
+        && folder.is_absolute()
+        && let Ok(other) = folder.join(LOCAL_FILE).canonicalize()
+        && file.canonicalize().ok().as_ref() != Some(&other)
+    {
+        return Err(usage(format!(
+            "--store local means {}, but there is also a lock file under XDG_STATE_HOME. To go on with that one, give all your \
+             programs --store local:{}. Or stop those that use it, and delete it",
+            file.display(),
+            other.display()
+        )));
+    }
+    Ok(file)
 }
 
 fn home() -> Result<PathBuf, String> {

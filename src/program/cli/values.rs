@@ -17,9 +17,10 @@ pub(crate) fn lenient(command: Command) -> Command {
             .get_env()
             .and_then(std::env::var_os)
             .is_some_and(|value| value.is_empty());
-        // Treat an empty variable as unset, with two exceptions. An empty address switches a port of the operator off. An empty token
-        // file must stay an error, because the default would switch authentication off.
-        if is_empty && arg.get_id() != "token_file" && !is::<Option<Address>>(&arg) {
+        // Treat an empty variable as unset, with three exceptions. An empty address switches a port of the operator off. An empty token
+        // file or store must stay an error, because the default would switch authentication off, or take other locks.
+        let is_kept = ["token_file", "store"].contains(&arg.get_id().as_str()) || is::<Option<Address>>(&arg);
+        if is_empty && !is_kept {
             arg = arg.env(None);
         }
         if is::<bool>(&arg) {

@@ -133,8 +133,8 @@ impl Url {
         Ok(url)
     }
 
-    /// Refuses an option that asks for another database or transport. Drivers differ in which of them they obey, so the same URL
-    /// could name two places for the locks.
+    /// Refuses an option that asks for another database, prefix or transport. Drivers differ in which of them they obey, so the same
+    /// URL could name two places for the locks.
     fn read_options(&mut self, options: &str) -> Result<(), String> {
         let is_socket = matches!(self.addresses[..], [Address::Unix(_)]);
         let is_sentinel = matches!(self.kind, Kind::Sentinel(_));
@@ -161,6 +161,11 @@ impl Url {
                 }
                 ("user" | "username" | "pass" | "password", _) => {
                     return refuse("Write redis://USER:PASSWORD@HOST");
+                }
+                ("prefix" | "keyprefix", _) => {
+                    return refuse(
+                        "Remove it. To change the prefix of the locks, use --name-prefix (`with_key_prefix` in Rust)",
+                    );
                 }
                 ("ssl" | "tls", tls) if is_off == tls.is_none() => {}
                 ("sslcacerts", Some(tls)) => tls.ca = Some(value.into_owned()),

@@ -229,6 +229,7 @@ final class Promises {
     /** The stub grants a lock to everybody, so a call returns where a real server would let it wait. */
     private static void threadCannotWaitForItsOwnLock(Leasewarden client, String stream) throws Exception {
         var url = System.getenv("LEASEWARDEN_URL");
+        raises(IllegalArgumentException.class, () -> new Leasewarden(""));
         var sameServer = new Leasewarden(url.replace("http://127.0.0.1", "LOCALHOST") + "/");
         client.runWithLock(stream, defaults(), outer -> {
             for (var options : List.of(defaults(), defaults().waitAtMost(Duration.ZERO))) {

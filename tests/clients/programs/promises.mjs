@@ -261,6 +261,7 @@ const promises = {
     assert.equal(await leadOnce(stream, (leadership) => leadership.token, { url }), 7);
     await leadOnce(stream, () => {}, { url, ttlMs: 60000, watchdogMs: 2000, minHoldMs: 3000 });
     process.env.LEASEWARDEN_URL = url;
+    await assert.rejects(lead(stream, { url: "" }), /must look like/);
     assert.equal(await ask(stream, "bodies"), "ttl_ms=15000,min_hold_ms=3000 ttl_ms=60000 watchdog_ms=2000,");
   },
 

@@ -182,6 +182,8 @@ def the_options_reach_the_server(stream: str) -> None:
     os.environ["LEASEWARDEN_URL"] = "no address"
     with lead(stream, url=URL), lead(stream, timedelta(minutes=1), watchdog=2, min_hold=3, url=URL):
         os.environ["LEASEWARDEN_URL"] = URL
+    with raises(ValueError, "must look like"), lead(stream, url=""):
+        pass
     assert ask(stream, "bodies") == "ttl_ms=15000,min_hold_ms=3000 ttl_ms=60000 watchdog_ms=2000,"
 
 

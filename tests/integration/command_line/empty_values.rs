@@ -1,4 +1,4 @@
-//! An empty file or value never chooses a store silently.
+//! An empty file or value never chooses another store or cluster.
 
 #![cfg(target_os = "linux")]
 
@@ -22,14 +22,18 @@ async fn a_blank_file_takes_no_lock_in_kubernetes() {
 }
 
 #[tokio::test]
-async fn an_empty_option_still_means_kubernetes_but_warns() {
-    let place = Place::new("blank-option").await;
-    let printed = place.run(&["run", "orders", "--store=", "--", "true"]).await;
-    printed.assert(0, "--store is empty, so the locks are in Kubernetes");
-    // An empty variable counts as not set.
+async fn an_empty_store_is_refused_but_other_empty_variables_are_unset() {
+    let place = Place::new("blank-variable").await;
     let printed = output(place.ns.command(&RUN).env("LEASEWARDEN_STORE", "")).await;
-    assert!(!printed.stderr.contains("is empty"), "{printed}");
-    assert_eq!(printed.success(), "ran\n");
+    printed.assert(64, "LEASEWARDEN_STORE is empty");
+    assert_eq!(place.ns.lease_if_any("orders").await, None);
+
+    let mut run = place
+        .ns
+        .command(&["run", "orders", "--store=kubernetes", "--", "true"]);
+    let empty = ["STORE", "NAME_PREFIX", "EXACT_NAME"].map(|name| (format!("LEASEWARDEN_{name}"), ""));
+    output(run.envs(empty)).await.success();
+    assert!(place.ns.is_free("orders").await);
 }
 
 #[tokio::test]
@@ -51,9 +55,25 @@ async fn a_pipe_is_not_taken_for_an_empty_file() {
 }
 
 #[tokio::test]
-async fn in_a_pod_an_empty_kubeconfig_is_not_skipped_silently() {
-    // Without KUBERNETES_SERVICE_PORT, the program stops before it connects.
-    let mut who = leasewarden_harness::leasewarden(&["who", "orders", "--kubeconfig=/dev/null"]);
-    let printed = output(who.env("KUBERNETES_SERVICE_HOST", "127.0.0.1")).await;
-    printed.assert(2, "/dev/null is empty or has no current context");
+async fn a_pod_uses_its_own_cluster_only_without_any_kubeconfig() {
+    let home = tempfile::tempdir().unwrap();
+    let who = async |kubeconfig: &str, options: &[&str]| {
+        let mut who = leasewarden_harness::leasewarden(&["who", "orders"]);
+        who.args(options)
+            .env("HOME", home.path())
+            .env("KUBECONFIG", kubeconfig);
+        // Without KUBERNETES_SERVICE_PORT, the program stops before it connects.
+        output(who.env("KUBERNETES_SERVICE_HOST", "127.0.0.1")).await
+    };
+    let refusal = "is missing, is empty or has no current context";
+    for kubeconfig in ["/missing", "/dev/null", ":"] {
+        who(kubeconfig, &[]).await.assert(2, refusal);
+    }
+    who("", &["--kubeconfig=/dev/null"]).await.assert(2, refusal);
+    who("", &[])
+        .await
+        .assert(2, "cannot use the Pod's service account");
+    std::fs::create_dir(home.path().join(".kube")).unwrap();
+    std::fs::write(home.path().join(".kube/config"), "").unwrap();
+    who("", &[]).await.assert(2, refusal);
 }

@@ -48,13 +48,7 @@ async fn the_first_line_names_the_store_and_the_second_warns_of_a_near_miss() {
     for (store, state, shown, second) in [
         ("local", "", usual, "serving"),
         ("local", "~/.local/state/", usual, "serving"),
-        (
-            "local",
-            "~/other",
-            "local:~/other/leasewarden/locks.db",
-            "depends on XDG_STATE_HOME",
-        ),
-        ("local:", "", usual, "names no file"),
+        ("local", "~/other", usual, "serving"),
         ("local:a.db", "", "local:~/a.db", "depends on the current folder"),
         ("local:~/a.db", "~/other", "local:~/a.db", "serving"),
         (
@@ -80,5 +74,26 @@ async fn the_first_line_names_the_store_and_the_second_warns_of_a_near_miss() {
         let first: Value = serde_json::from_str(lines[0]).unwrap();
         assert_eq!(first["store"], fill(shown));
         assert!(lines[1].contains(second), "{store}: {log}");
+    }
+}
+
+#[tokio::test]
+async fn a_lock_file_under_xdg_state_home_is_refused_unless_it_is_the_usual_one() {
+    let folder = tempfile::tempdir().unwrap();
+    let home = folder.path().canonicalize().unwrap();
+    let run = async |store: &str, state: &str| {
+        let mut run = leasewarden_harness::leasewarden(&["run", "orders", "--store", store, "--", "true"]);
+        output(run.env("HOME", &home).env("XDG_STATE_HOME", home.join(state))).await
+    };
+    std::fs::create_dir_all(home.join("other/leasewarden")).unwrap();
+    let other = format!("local:{}/other/leasewarden/locks.db", home.display());
+    run(&other, "other").await.success();
+    run("local", "other")
+        .await
+        .assert(64, &format!("--store {other}"));
+
+    std::os::unix::fs::symlink(".local/state", home.join("link")).unwrap();
+    for _ in 0..2 {
+        run("local", "link").await.success();
     }
 }

@@ -89,6 +89,10 @@ async fn an_unknown_option_leads_to_ours_and_is_never_offered_as_a_value() {
 async fn a_store_that_cannot_work_is_wrong_usage_in_each_command() {
     for (line, code) in COMMANDS {
         for (store, says) in [
+            ("", "is empty. Name the store"),
+            (":6379", "--store must be"),
+            ("kubernetes:prod", "Choose the cluster with --context"),
+            ("local:", "names no file"),
             ("sqlite:x", "local:FILE for a SQLite file"),
             ("postgres://me:hunter2@db/shop", "--store must be"),
             ("redis:hunter2", "redis://HOST:PORT"),
@@ -113,6 +117,10 @@ async fn a_store_that_cannot_work_is_wrong_usage_in_each_command() {
 async fn a_cluster_that_cannot_work_is_wrong_usage_in_each_command() {
     for (line, code) in COMMANDS {
         for (options, says) in [
+            ("--kubeconfig=", "a value is required"),
+            ("--context=", "leave the option out"),
+            ("--namespace=", "leave the option out"),
+            ("--name-prefix=", "leave the option out"),
             ("--kubeconfig=missing", "missing"),
             ("--context=missing", "has no context \"missing\""),
             ("--namespace=No/Name", "cannot be a namespace"),
@@ -143,6 +151,8 @@ async fn options_of_single_commands_are_wrong_usage_too() {
         ("serve --log=verbose", 2, "--log must be"),
         ("operator --log=verbose", 2, "--log must be"),
         ("operator --kubeconfig=missing", 2, "missing"),
+        ("operator --leader-election-namespace=", 2, "leave the option out"),
+        ("selftest --namespace=", 2, "leave the option out"),
         ("selftest --context=missing", 2, "has no context"),
         ("pause orders --reason=", 2, "must be one line"),
         ("checkpoint orders --mongodb=@missing", 2, "After the @"),

@@ -28,9 +28,11 @@ class LockError(Exception):
 
 
 def parse_url(url: str | None) -> re.Match[str]:
-    if url and not isinstance(url, str):
+    if url is None:
+        url = os.environ.get("LEASEWARDEN_URL") or "http://127.0.0.1:7070"
+    if not isinstance(url, str):
         raise TypeError(f"url must be a string, but is of type {type(url).__name__}")
-    parts = _URL.fullmatch((url or os.environ.get("LEASEWARDEN_URL") or "http://127.0.0.1:7070").strip())
+    parts = _URL.fullmatch(url.strip())
     if not parts or int(parts[3] or 0) > 65535:
         raise ValueError("the server's address (LEASEWARDEN_URL) must look like http://127.0.0.1:7070")
     return parts

@@ -160,7 +160,9 @@ fn each_variable_works_as_its_option_and_may_be_empty() {
             let expected = plain.map(|plain| parse_option(subcommand, arg, &plain).unwrap());
             check(&typed, expected.as_deref().unwrap_or("refused"));
         }
-        let has_meaning = arg.get_help().unwrap().to_string().contains("If empty");
+        // An empty store is refused only when it is used, because `checkpoint` may not need it.
+        let has_meaning =
+            variable == "LEASEWARDEN_STORE" || arg.get_help().unwrap().to_string().contains("If empty");
         let expected = if variable == "LEASEWARDEN_TOKEN_FILE" {
             Some("refused".to_owned())
         } else if has_meaning {

@@ -41,7 +41,8 @@ public final class Leasewarden implements AutoCloseable {
 
     /** Uses the server at {@code LEASEWARDEN_URL}, or at http://127.0.0.1:7070. */
     public Leasewarden() {
-        this(System.getenv().getOrDefault("LEASEWARDEN_URL", ""));
+        var url = System.getenv().getOrDefault("LEASEWARDEN_URL", "");
+        this(url.isEmpty() ? "http://127.0.0.1:7070" : url);
     }
 
     public Leasewarden(String url) {

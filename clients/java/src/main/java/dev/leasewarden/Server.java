@@ -22,7 +22,7 @@ final class Server {
     final HttpClient http;
 
     Server(String address) {
-        var parts = ADDRESS.matcher(address.isEmpty() ? "http://127.0.0.1:7070" : address.strip());
+        var parts = ADDRESS.matcher(address.strip());
         if (!parts.matches() || parts.group(2) != null && Integer.parseInt(parts.group(2)) > 65535) {
             throw new IllegalArgumentException("the server's address (LEASEWARDEN_URL) must look like http://127.0.0.1:7070");
         }
