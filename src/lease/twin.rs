@@ -1,5 +1,5 @@
 //! A stream such as `80807133.example.com` has two possible Leases: one with `--exact-name`, and one without. The *twin* is the Lease that
-//! this replica does not use. The replica reads the twin before each acquisition, and stands by while the twin is held.
+//! this replica does not use. The replica reads the twin before each acquisition, and stands by while the twin is held, also by another library.
 //!
 //! This catches a forgotten option, but does not guarantee mutual exclusion: two replicas may both read before either writes.
 
@@ -91,15 +91,6 @@ impl LeaseLockService {
         let (now, wall) = (self.clock.now(), self.clock.wall());
         let seen = &mut *lock(&twin.seen);
         match reply {
-            // Leasewarden has never used this Lease, so its name may be a coincidence. Warn, but do not block the stream.
-            Some(lease) if self.naming == Naming::Derived && lease.metadata.annotations.stream.is_none() => {
-                let is_valid = lease.expires_at() > Some(lease.date.unwrap_or(wall));
-                if is_valid && let Some(holder) = lease.holder_who_may_act() {
-                    let problem = "by another tool, and this process leads beside it on another Lease. To share the lock, use";
-                    twin.warn(seen, holder, problem);
-                }
-                return Ok(None);
-            }
             Some(lease) => {
                 seen.known.notice_restore(now, &lease, version);
                 seen.known.learn(now, wall, *lease)?;
@@ -111,7 +102,16 @@ impl LeaseLockService {
         let conflicts = |holder: &str| pause_reason(holder).is_none() || pause_reason(id.as_str()).is_none();
         match seen.known.decide(now, wall, &contender, Operation::Acquire, true) {
             Step::Done(Err(ref error @ LockError::Held { ref holder, .. })) if conflicts(holder) => {
-                let problem = "for the same stream, so this process stands by. All replicas must agree on";
+                let is_foreign = seen
+                    .known
+                    .lease
+                    .as_ref()
+                    .is_some_and(|lease| lease.term().is_none());
+                let problem = if is_foreign && self.naming == Naming::Derived {
+                    "by another tool, so this process stands by. If that tool does other work, rename the stream. To share the lock, use"
+                } else {
+                    "for the same stream, so this process stands by. All replicas must agree on"
+                };
                 twin.warn(seen, holder, problem);
                 seen.refusal = Some((error.clone(), now + HEAD_START));
             }

@@ -24,11 +24,14 @@ fn held_by_another_tool() -> Server {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_an_exact_name_shares_the_lease_of_another_tool() {
-    for (naming, wait, lease) in [(Naming::Exact, 15, NAME), (Naming::Derived, 0, &lease_name(NAME))] {
+async fn each_naming_waits_for_another_tool_but_only_an_exact_name_shares_its_lease() {
+    for (naming, wait, lease) in [
+        (Naming::Exact, 15..=15, NAME),
+        (Naming::Derived, 15..=19, &lease_name(NAME)),
+    ] {
         let server = held_by_another_tool();
         let a = Process::with_naming(&server, "a", naming);
-        assert_eq!(leads_after(a.lead_stream(NAME, 15)).await, wait);
+        assert!(wait.contains(&leads_after(a.lead_stream(NAME, 15)).await));
         assert_eq!(
             server.get(lease).unwrap()["metadata"]["annotations"]["leasewarden.dev/stream"],
             NAME

@@ -25,18 +25,22 @@ async fn a_stream_moves_to_the_lease_of_another_library_and_can_be_controlled_th
         .await
         .assert(75, "held by go");
 
-    let beside = command(&stage, "run NAME -- true").await;
+    let forgetful = command(&stage, "run NAME --no-wait -- true").await;
     let derived = stage.ns.locks().lease_name(&StreamName::new(NAME).unwrap());
     assert_eq!(
-        beside.stderr.matches(&format!("is the Lease {derived}")).count(),
+        forgetful
+            .stderr
+            .matches(&format!("is the Lease {derived}"))
+            .count(),
         1,
-        "{beside}"
+        "{forgetful}"
     );
-    beside.assert(0, "To share the lock, use --exact-name");
+    forgetful.assert(75, "To share the lock, use --exact-name");
 
     command(&stage, "release NAME --exact-name --force --yes")
         .await
         .assert(0, "released the lock of go");
+    command(&stage, "run NAME --no-wait -- true").await.success();
     let verify = r#""$0" verify "$LEASEWARDEN_STREAM" "$LEASEWARDEN_TOKEN" && exec sleep 600"#;
     let run = [
         "run",
