@@ -36,9 +36,8 @@ const LONGEST_CHECK: Duration = Duration::from_secs(3600);
 /// renews the lock in that time, the command does not release it. To end such a
 /// leadership, stop the leader. If this check would take more than an hour, as
 /// after `run --min-hold 23h`, you must use --force. So must you for a running job
-/// that never renews its lock.
-///
-/// The check can miss a healthy leader of another tool, which may renew less often.
+/// that never renews its lock, and for the leader of another tool, which may renew
+/// only just before its lock expires.
 ///
 /// On Kubernetes, you need the permissions get and update on Leases.
 ///
@@ -82,11 +81,22 @@ pub(crate) async fn run(args: Args) -> Result<(), Box<dyn Error>> {
         .work
         .as_ref()
         .is_some_and(|work| work.never_renews && work.outcome.is_none());
-    if let Some(holder) = stream.holder().filter(|_| never_renews && !args.force) {
+    // Only our leaders have a fencing token. The labels prove nothing, because a Lease may be shared with another library.
+    let is_another_tool = stream.token().is_none();
+    if let Some(holder) = stream
+        .holder()
+        .filter(|_| (never_renews || is_another_tool) && !args.force)
+    {
+        let problem = if never_renews {
+            "never renews its lock, so no check can tell whether its job still runs"
+        } else {
+            "belongs to another tool, which may renew only just before the expiry, so no check can tell whether it still runs"
+        };
         return Err(format!(
-            "{} never renews its lock, so no check can tell whether its job still runs. If you are sure that it does not, use --force",
+            "{} {problem}. If you are sure that it does not, use --force",
             printable(holder)
-        ).into());
+        )
+        .into());
     }
     let (mut is_told, mut too_long) = (false, None);
     let wait = |holder: &str, left: Duration| {
@@ -118,15 +128,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Box<dyn Error>> {
     let doubt = if args.force {
         "was not checked, so".to_owned()
     } else {
-        let consequence = if stream.is_foreign() {
-            "but another tool may renew only just before the expiry, so"
-        } else {
-            "but"
-        };
-        format!(
-            "has not renewed the lock for {}, {consequence}",
-            short(release.silence())
-        )
+        format!("has not renewed the lock for {}, but", short(release.silence()))
     };
     let work = stream.work.as_ref();
     let end_of_job = match stream.holder() {

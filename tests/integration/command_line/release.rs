@@ -40,18 +40,32 @@ async fn the_lock_of_a_silent_leader_is_freed_and_the_next_token_is_higher() {
     );
 }
 
-/// kubert renews a Lease of 30 s after 29 s, so its healthy leader passes the check.
+/// kubert renews a Lease of 30 s after 29 s, so its healthy leader would pass the check.
 #[tokio::test]
-async fn only_the_silence_that_was_seen_is_claimed_of_another_tool() {
+async fn the_leader_of_another_tool_needs_force_until_its_lock_has_expired() {
     let place = Place::new("release-foreign").await;
     let now = format!("{:.6}", jiff::Timestamp::now());
-    let spec =
-        json!({"holderIdentity": "kubert", "leaseDurationSeconds": 30, "acquireTime": now, "renewTime": now});
-    place.ns.create("orders", json!({}), spec).await;
-    place.run(&RELEASE).await.assert(
-        0,
-        "kubert has not renewed the lock for 15s, but another tool may renew only just before the expiry",
-    );
+    let spec = json!({
+        "holderIdentity": "kubert", "leaseDurationSeconds": 3600, "leaseTransitions": 7, "acquireTime": now, "renewTime": now,
+    });
+    place.ns.create("orders", json!({}), spec.clone()).await;
+    // This Lease has our labels and annotations, because we have led before.
+    granted(&place.ns.locks(), "shared", "ours", secs(3600)).await;
+    place.ns.patch("shared", json!({"spec": spec})).await;
+    for stream in ["orders", "shared"] {
+        let printed = place.run(&["release", stream, "--yes"]).await;
+        printed.assert(1, "kubert belongs to another tool");
+        assert_eq!(place.ns.lease(stream).await["spec"]["holderIdentity"], "kubert");
+    }
+    let forced = place.run(&["release", "shared", "--yes", "--force"]).await;
+    forced.assert(0, "released the lock of kubert");
+
+    place
+        .ns
+        .patch("orders", json!({"spec": {"leaseDurationSeconds": 1}}))
+        .await;
+    place.run(&["wait", "orders", "--for=free"]).await.success();
+    place.run(&RELEASE).await.assert(0, "released the lock of kubert");
 }
 
 #[tokio::test]
