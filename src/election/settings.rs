@@ -7,7 +7,7 @@ use crate::lock::{InstanceId, LockService, Ttl};
 
 #[derive(Clone)]
 pub(crate) struct Settings {
-    pub(super) locks: Arc<dyn LockService>,
+    pub(crate) locks: Arc<dyn LockService>,
     pub(crate) name: String,
     pub(super) ttl: Ttl,
     pub(super) min_hold: Duration,

@@ -27,6 +27,8 @@ mod redis;
 #[cfg(all(feature = "cli", target_os = "linux"))]
 mod refused_certificates;
 #[cfg(all(feature = "cli", target_os = "linux"))]
+mod rotation;
+#[cfg(all(feature = "cli", target_os = "linux"))]
 mod run;
 #[cfg(feature = "sqlite")]
 mod sqlite;

@@ -128,7 +128,7 @@ pub(crate) struct Args {
     pub(crate) conflict_exit_code: u8,
 
     /// Do not exit after the command has ended or leadership was lost. Wait for the lock again, and run the command again. Also
-    /// keep trying while the store refuses access.
+    /// keep trying while the store refuses access, unless --store @FILE has a new URL.
     #[arg(long)]
     pub(crate) restart: bool,
 

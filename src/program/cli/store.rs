@@ -133,6 +133,31 @@ impl Store {
         }
     }
 
+    /// Completes when the store refuses the URL that was read from `@FILE`, and that file has another one by now, as after the rotation of
+    /// a password. The process should then exit, so that it is restarted. The check reads the lock of `stream`.
+    #[cfg(unix)]
+    pub(crate) async fn outdated(&self, locks: &dyn LockService, stream: &StreamName) -> crate::LockError {
+        use crate::LockError::ActionRequired;
+
+        let (Some(file), Some(used)) = (self.store.strip_prefix('@'), self.url.get()) else {
+            return std::future::pending().await;
+        };
+        loop {
+            tokio::time::sleep(std::time::Duration::from_secs(5)).await;
+            let (given, path) = (self.store.clone(), PathBuf::from(file));
+            // Do not read a pipe again. That could block, or take the input of the command.
+            let read = move || path.is_file().then(|| read_url(&given, "").ok()).flatten();
+            if let Ok(Some(url)) = tokio::task::spawn_blocking(read).await
+                && url != *used
+                && let Err(ActionRequired(refusal)) = locks.record(stream).await
+            {
+                return ActionRequired(format!(
+                    "the store refuses the old URL, and {file} has a new one. Start this process again to use it. The refusal was: {refusal}"
+                ));
+            }
+        }
+    }
+
     /// A text without secrets that replicas share only if they share their locks. `None` if the locks are in Kubernetes.
     #[cfg(unix)]
     pub(crate) fn identity(&self) -> Result<Option<String>, Box<dyn Error>> {

@@ -39,6 +39,7 @@ pub(super) async fn stand_by(
     let mut signal = None;
     let answer = select! {
         answer = compete(args, elector, &stop) => answer,
+        error = args.store.outdated(&*elector.settings.locks, &args.stream) => Some(Err(error)),
         () = async {
             signal = Some(signals.next_end().await);
             stop.cancel();

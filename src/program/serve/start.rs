@@ -4,17 +4,20 @@ use std::{error::Error, sync::Arc, time::Duration};
 
 use axum_server::Control;
 use rustix::process::{Resource, getrlimit, setrlimit};
-use tokio::time::sleep;
+use tokio::{select, time::sleep};
 
 use super::{app::App, guard::Guard, routes::routes, shutdown::STEP_TIMEOUT};
-use crate::program::{
-    cli::serve::Args,
-    http::serve_metrics_and_probes,
-    label::Labeler,
-    process::{block_on_threads, start_log, stop_signal},
-    readiness::Readiness,
-    targets,
-    usage::usage,
+use crate::{
+    StreamName,
+    program::{
+        cli::serve::Args,
+        http::serve_metrics_and_probes,
+        label::Labeler,
+        process::{block_on_threads, start_log, stop_signal},
+        readiness::Readiness,
+        targets,
+        usage::usage,
+    },
 };
 
 /// Signals within this time count as one. `timeout`, npm and other wrappers forward a signal that the whole process group has
@@ -47,7 +50,7 @@ fn raise_file_limit() {
     }
 }
 
-/// Serves until a signal stops it. It ends when the clients have given back their locks.
+/// Serves until a signal stops it, or until its login is outdated. It ends when the clients have given back their locks.
 async fn serve(args: Args) -> Result<(), Box<dyn Error>> {
     let stop = stop_signal()?;
     let guard = Guard::new(args.token_file).map_err(usage)?;
@@ -70,7 +73,15 @@ async fn serve(args: Args) -> Result<(), Box<dyn Error>> {
     let held = app.held.clone();
     let labels = labeler.map(|labeler| labeler.start(held.changes(), move || held.leads()));
 
-    stop.await;
+    // The stream need not exist, because only the login matters.
+    let any_stream = StreamName::new("leasewarden")?;
+    let failure = select! {
+        () = stop => None,
+        error = args.store.outdated(&*app.locks, &any_stream) => Some(error),
+    };
+    if let Some(error) = &failure {
+        tracing::error!(target: targets::SERVE, "stopping, because {error}");
+    }
     let has_released = app.shut_down(second_signal()).await;
     if let Some(labels) = labels {
         labels.stop().await;
@@ -82,11 +93,11 @@ async fn serve(args: Args) -> Result<(), Box<dyn Error>> {
             target: targets::SERVE, "stopping, although some clients have not released their locks. Other instances can take over when these locks expire"
         );
         // Exit without returning. A return would drop the leaderships, and so release the locks while the clients may still work.
-        std::process::exit(0);
+        std::process::exit(failure.is_some().into());
     }
     served?;
     tracing::info!(target: targets::SERVE, "stopped");
-    Ok(())
+    failure.map_or(Ok(()), |error| Err(error.into()))
 }
 
 async fn second_signal() {
