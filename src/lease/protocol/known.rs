@@ -95,8 +95,8 @@ impl Known {
         self.version
     }
 
-    /// Whether the watch reports this Lease. The watch selects by our labels, and a Lease that another tool created does not have
-    /// them.
+    /// Whether the watch reports this Lease. The watch selects by our label `component`, which a Lease that another tool created
+    /// may lack.
     pub(crate) fn is_watched(&self) -> bool {
         self.lease.as_ref().is_none_or(Lease::is_labelled)
     }

@@ -79,7 +79,7 @@ impl Lease {
         })
     }
 
-    /// Whether the Lease has our labels, or its last holder was one of our instances.
+    /// Whether the Lease has our label `component`, or its last holder was one of our instances.
     pub(crate) fn is_ours(&self) -> bool {
         self.is_labelled() || self.term().is_some()
     }

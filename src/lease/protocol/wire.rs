@@ -14,28 +14,38 @@ use crate::lock::WorkRecord;
 /// The SHA-256 of a container's [mark](crate::lease::mark), in hexadecimal.
 pub(crate) type MarkHash = Box<str>;
 
-/// The labels of all our Leases. Watches select by them. Otherwise they would also receive the Leases of other programs, and the
-/// operator even the heartbeat of every node.
+const MANAGER: &str = "leasewarden";
+const LOCK_COMPONENT: &str = "stream-lock";
+const NOTE_COMPONENT: &str = "replica";
+
+/// The labels of a lock, unless somebody else has set them.
 pub(crate) const LABELS: [(&str, &str); 2] = [
-    ("app.kubernetes.io/managed-by", "leasewarden"),
-    ("app.kubernetes.io/component", "stream-lock"),
+    ("app.kubernetes.io/managed-by", MANAGER),
+    ("app.kubernetes.io/component", LOCK_COMPONENT),
 ];
 
-/// [`LABELS`] as a label selector.
-pub(crate) const LABEL_SELECTOR: &str =
-    "app.kubernetes.io/managed-by=leasewarden,app.kubernetes.io/component=stream-lock";
+/// Selects our locks. Without a selector, a watch would also receive the Leases of other programs, and the operator even the heartbeat of
+/// every node. `managed-by` is no part of it, because Helm sets that label on a Lease in an application's chart.
+pub(crate) const LABEL_SELECTOR: &str = "app.kubernetes.io/component=stream-lock";
 
-/// Selects the notes of replicas. Their `component` label differs from that of locks, so that a list of locks leaves them out.
-pub(crate) const NOTE_SELECTOR: &str =
-    "app.kubernetes.io/managed-by=leasewarden,app.kubernetes.io/component=replica";
+/// Selects the notes of replicas. Other tools may use this label too, so check each Lease with [`Lease::note`].
+pub(crate) const NOTE_SELECTOR: &str = "app.kubernetes.io/component=replica";
 
 /// Selects locks and notes, so that one watch is enough.
-pub(crate) const LOCK_AND_NOTE_SELECTOR: &str =
-    "app.kubernetes.io/managed-by=leasewarden,app.kubernetes.io/component in (stream-lock,replica)";
+pub(crate) const LOCK_AND_NOTE_SELECTOR: &str = "app.kubernetes.io/component in (stream-lock,replica)";
 
 /// The annotation with a replica's note.
 pub(crate) const NOTE: &str = "leasewarden.dev/replica";
-const NOTE_COMPONENT: &str = "replica";
+
+/// The label `component` of a lock. Watches report the lock only if this is `Ours`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Component {
+    Ours,
+    /// Somebody else has set it, so it stays.
+    Foreign,
+    /// Our next write adds it.
+    Missing,
+}
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Lease {
@@ -160,12 +170,14 @@ pub(crate) struct Spec {
 }
 
 impl Lease {
-    /// Adds our labels if they are missing. Without them, no watch would report the Lease.
+    /// Adds those of our labels that are missing. It overwrites none, because a server-side apply by their owner would then conflict.
     pub(crate) fn label(&mut self) {
         let labels = &mut self.metadata.labels;
-        [labels.managed_by, labels.component] = LABELS.map(|(_, value)| Some(value.to_owned()));
+        labels.managed_by.get_or_insert_with(|| MANAGER.to_owned());
+        labels.component.get_or_insert_with(|| LOCK_COMPONENT.to_owned());
     }
 
+    /// This does overwrite `component`, because only the watch delivers notes.
     pub(crate) fn label_as_note(&mut self) {
         self.label();
         self.metadata.labels.component = Some(NOTE_COMPONENT.to_owned());
@@ -174,12 +186,23 @@ impl Lease {
     /// The text of the note, if this is a note's Lease.
     pub(crate) fn note(&self) -> Option<&str> {
         let text = self.metadata.annotations.others.get(NOTE).and_then(Value::as_str);
-        (self.metadata.labels.component.as_deref() == Some(NOTE_COMPONENT)).then(|| text.unwrap_or_default())
+        text.filter(|_| self.metadata.labels.component.as_deref() == Some(NOTE_COMPONENT))
+    }
+
+    pub(crate) fn component(&self) -> Component {
+        match self.metadata.labels.component.as_deref() {
+            Some(LOCK_COMPONENT) => Component::Ours,
+            Some(_) => Component::Foreign,
+            None => Component::Missing,
+        }
     }
 
     pub(crate) fn is_labelled(&self) -> bool {
-        let labels = &self.metadata.labels;
-        [labels.managed_by.as_deref(), labels.component.as_deref()] == LABELS.map(|(_, value)| Some(value))
+        self.component() == Component::Ours
+    }
+
+    pub(crate) fn is_managed_by_us(&self) -> bool {
+        self.metadata.labels.managed_by.as_deref() == Some(MANAGER)
     }
 }
 

@@ -87,8 +87,8 @@ pub(crate) struct Args {
     pub(crate) status_writes_per_second: u32,
 
     /// Delete Leases, and their ChangeStreamLeaders, that have been free for this long, such as 24h. This is for programs with many
-    /// short-lived streams. It keeps a Lease if you wrote a ChangeStreamLeader for it, or if the Lease has the annotation
-    /// helm.sh/resource-policy=keep. Default: delete none.
+    /// short-lived streams. It keeps a Lease if you wrote a ChangeStreamLeader for it, if another tool such as Helm manages it, or if it
+    /// has the annotation helm.sh/resource-policy=keep. Default: delete none.
     #[arg(
         long,
         env = "LEASEWARDEN_DELETE_UNUSED_LEASES_AFTER",

@@ -13,7 +13,7 @@ use super::{
     observation::{HOLDER_MAX, Holding, Observation, Term, timestamp, whole_seconds},
 };
 use crate::{
-    lease::protocol::wire::{self, MarkHash},
+    lease::protocol::wire::{self, Component, MarkHash},
     lock::{FencingToken, LockError, Skips, WorkRecord, pause_reason},
     program::{
         admin::HIDDEN,
@@ -52,10 +52,10 @@ pub(crate) struct ObservedLease {
     pub(crate) blocked_until: Option<Timestamp>,
     /// When a standby could take the lock, if it first saw this version at the same time as we did. This depends on no wall clock.
     pub(crate) certainly_free_at: Option<Instant>,
-    /// Whether the Lease has the labels by which the operator watches Leases.
-    pub(crate) is_labelled: bool,
+    pub(crate) component: Component,
     pub(crate) foreign: Option<Foreign>,
     pub(crate) is_hidden: bool,
+    /// Whether the operator must never delete the Lease.
     pub(crate) is_kept: bool,
     /// The text of a replica's note. Such a Lease is no lock.
     pub(crate) note: Option<Box<str>>,
@@ -93,10 +93,10 @@ impl TryFrom<wire::Lease> for ObservedLease {
             } else {
                 Duration::ZERO
             }),
-            is_labelled: lease.is_labelled(),
+            component: lease.component(),
             foreign: Foreign::of(&lease),
             is_hidden: has(&lease.metadata.labels.others, HIDDEN),
-            is_kept: has(&lease.metadata.annotations.others, KEEP),
+            is_kept: !lease.is_managed_by_us() || has(&lease.metadata.annotations.others, KEEP),
             note: lease.note().map(Into::into),
             named_stream: lease
                 .metadata
@@ -165,9 +165,17 @@ impl ObservedLease {
         self.named_stream.as_deref().unwrap_or(name)
     }
 
+    /// Whether the Lease has the label by which the operator watches Leases.
+    pub(crate) fn is_labelled(&self) -> bool {
+        self.component == Component::Ours
+    }
+
     /// Whether a list of all Leases shows this one.
     pub(crate) fn is_election(&self) -> bool {
-        self.is_labelled || self.foreign == Some(Foreign::Election)
+        match self.foreign {
+            Some(foreign) => foreign == Foreign::Election,
+            None => self.is_labelled() || (self.note.is_none() && self.lock.term.is_some()),
+        }
     }
 
     /// False if the Lease belongs to another stream.
@@ -192,7 +200,7 @@ impl ObservedLease {
 
     /// All fields that stay the same when the leader renews the lock, except the leadership itself.
     fn rest(&self) -> impl PartialEq {
-        let flags = (self.is_labelled, self.foreign, self.is_hidden, self.is_kept);
+        let flags = (self.component, self.foreign, self.is_hidden, self.is_kept);
         let transitions = self.transitions.filter(|_| self.lock.term.is_none());
         let times = (transitions, self.duration, self.lock.ttl);
         let names = (&self.metadata.uid, &self.named_stream, &self.container);

@@ -220,7 +220,7 @@ pub(crate) fn status(
         .is_some_and(|(leader, ttl)| is_endless_pause(&leader.holder, ttl));
     let shows_expiry = policy == StatusPolicy::Full
         && ttl >= Some(SHORTEST_TTL)
-        && lease.is_some_and(|lease| lease.is_labelled || lease.foreign.is_some())
+        && lease.is_some_and(|lease| lease.is_labelled() || lease.foreign.is_some())
         && !is_endless;
     let mut status = ChangeStreamLeaderStatus {
         observed_generation: generation,

@@ -7,7 +7,10 @@ use serde::{Deserialize, Serialize};
 
 use super::{lease::ObservedLease, observation::whole_seconds, work::State};
 use crate::{
-    lease::Naming,
+    lease::{
+        Naming,
+        protocol::wire::{Component, LABEL_SELECTOR},
+    },
     lock::{Phase, Vacancy, WorkReport},
     program::text::shorten,
 };
@@ -177,11 +180,10 @@ fn ready(lease: &ObservedLease, lease_name: &str, is_declared: bool, now: Timest
         return (Reason::TTLTooLong, text.into());
     }
     // A Lease that nobody has used yet may be meant for another tool.
-    if !lease.is_labelled && lease.lock.term.is_some() {
-        let labels = "app.kubernetes.io/managed-by=leasewarden app.kubernetes.io/component=stream-lock";
+    if lease.component == Component::Missing && lease.lock.term.is_some() {
         let text = format!(
-            "Lease {lease_name} has no labels of Leasewarden, so changes show up to 15 seconds late. The leader's next renewal adds \
-             them. To add them now, run: kubectl label lease {lease_name} {labels}"
+            "Lease {lease_name} lacks the label of Leasewarden, so changes show up to 15 seconds late. The leader's next renewal adds \
+             it. To add it now, run: kubectl label lease {lease_name} {LABEL_SELECTOR}"
         );
         return (Reason::LeaseNotLabelled, text.into());
     }

@@ -74,7 +74,9 @@ pub(crate) async fn reconcile(controller: &Controller, lease: &ObservedLease) ->
     let is_shown = objects
         .iter()
         .any(|object| object.spec.stream_name == lease.stream());
-    if args.discovery && !is_shown && lease.is_election() {
+    // Even without `--all-leases`, the watch reports a foreign Lease that happens to have the label of our notes.
+    let is_wanted = lease.is_election() && (args.all_leases || lease.foreign.is_none());
+    if args.discovery && !is_shown && is_wanted {
         match create(lease, controller).await {
             Err(kube::Error::Api(status))
                 if lease.foreign.is_some() && [400, 403, 422].contains(&status.code) =>
@@ -227,7 +229,7 @@ impl ObservedLease {
             Err(_) => false,
         };
         let never_expires = self.lock.holding != Holding::Free && self.lock.expiry.is_none();
-        if !self.is_labelled || !token_may_go || never_expires || self.is_kept {
+        if !self.is_labelled() || !token_may_go || never_expires || self.is_kept {
             return None;
         }
         let since = self.lock.expiry.max(self.lock.written)?;

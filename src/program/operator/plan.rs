@@ -30,7 +30,7 @@ use crate::{
 
 /// How often to look for a Lease that does not exist, because it may be created without our labels.
 const MISSING_LEASE_POLL: Duration = Duration::from_secs(60);
-/// How often to read a Lease that has no labels, because no watch reports it.
+/// How often to read a Lease without our label, because no watch reports it.
 const UNLABELLED_LEASE_POLL: Duration = Duration::from_secs(15);
 /// The requeue delay if a refresh or an expiry is already due, because the leader is late with a renewal.
 const LATE_RENEWAL_POLL: Duration = Duration::from_secs(1);
@@ -243,7 +243,7 @@ pub(crate) fn requeue_after(
         .is_some_and(|skips| skips.are_recent(planned_at));
     next.into_iter()
         .chain((has_numbers || shows_skips).then_some(LAG_POLL))
-        .chain((!lease.is_labelled).then_some(UNLABELLED_LEASE_POLL))
+        .chain((!lease.is_labelled()).then_some(UNLABELLED_LEASE_POLL))
         .min()
 }
 

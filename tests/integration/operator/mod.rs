@@ -13,6 +13,7 @@ mod events;
 mod exact_names;
 mod failures;
 mod foreign;
+mod labels;
 mod opt_in;
 mod pauses;
 mod permissions;

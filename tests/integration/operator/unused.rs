@@ -26,15 +26,17 @@ async fn a_free_lease_is_deleted_with_its_object_unless_somebody_needs_it() {
     // Somebody wrote an object for this one.
     stage.write_object("declared", spec("declared")).await;
     a.acquire("held", TTL).await;
-    for stream in ["declared", "kept", "listed", "restored"] {
+    for stream in ["declared", "kept", "listed", "managed", "restored"] {
         a.acquire(stream, SHORT).await;
     }
     let keep = json!({"metadata": {"annotations": {"helm.sh/resource-policy": "keep"}}});
     stage.patch_lease("kept", keep).await;
+    let helm = json!({"metadata": {"labels": {"app.kubernetes.io/managed-by": "Helm"}}});
+    stage.patch_lease("managed", helm).await;
     // A new Lease would start with a lower token.
     let token = json!({"metadata": {"annotations": {"leasewarden.dev/fencing-token": "4000000000000"}}});
     stage.patch_lease("restored", token).await;
-    for stream in ["declared", "kept", "listed", "restored"] {
+    for stream in ["declared", "kept", "listed", "managed", "restored"] {
         a.release(stream).await;
     }
     let listed = format!("--keep-lease={}/listed,elsewhere/session-1", stage.ns.name());
@@ -56,7 +58,10 @@ async fn a_free_lease_is_deleted_with_its_object_unless_somebody_needs_it() {
         .iter()
         .map(|lease| lease.metadata.name.clone().unwrap())
         .collect();
-    assert_eq!(left, ["declared", "held", "kept", "listed", "restored"]);
+    assert_eq!(
+        left,
+        ["declared", "held", "kept", "listed", "managed", "restored"]
+    );
 }
 
 #[tokio::test]

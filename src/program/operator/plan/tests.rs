@@ -9,6 +9,7 @@ use serde_json::{from_value, json};
 use super::*;
 use crate::{
     crd::ChangeStreamLeader,
+    lease::protocol::wire::Component,
     program::observe::{
         lease::tests::{foreign, lease, reporting, second, wiped},
         timeline::Gap,
@@ -63,7 +64,7 @@ fn brief(status: &ChangeStreamLeaderStatus) -> String {
 #[test]
 fn a_status_follows_from_the_lease_and_the_time() {
     let mut unlabelled = lease("a", 1, 100);
-    unlabelled.is_labelled = false;
+    unlabelled.component = Component::Missing;
     let without_ttl = |holder: &str, at| -> ObservedLease {
         let spec = json!({"holderIdentity": holder, "renewTime": format!("{:.6}", second(at))});
         from_value(json!({"metadata": {"name": "orders", "uid": "u", "resourceVersion": "1"}, "spec": spec}))
@@ -249,7 +250,7 @@ fn an_object_is_reconciled_again_when_its_lock_may_expire() {
     assert_eq!(seconds(&first(&free, 100), Some(&free), 100), None);
     assert_eq!(seconds(&without, None, 100), Some(60));
     let mut unlabelled = free;
-    unlabelled.is_labelled = false;
+    unlabelled.component = Component::Missing;
     assert_eq!(
         seconds(&first(&unlabelled, 100), Some(&unlabelled), 100),
         Some(15)
