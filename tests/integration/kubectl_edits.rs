@@ -61,7 +61,13 @@ impl Edit {
         let label = format!("visit={nth}");
         match self {
             Self::Label => kubectl.args(["label", "--overwrite", "lease", lease, &label]),
-            Self::Unlabel => kubectl.args(["label", "lease", lease, "app.kubernetes.io/managed-by-"]),
+            Self::Unlabel => kubectl.args([
+                "label",
+                "lease",
+                lease,
+                "app.kubernetes.io/managed-by-",
+                "app.kubernetes.io/component-",
+            ]),
             Self::Annotate => kubectl.args(["annotate", "--overwrite", "lease", lease, &label]),
             // The editor is a command, which is quicker than a person. To validate, kubectl would download the schema of the API.
             Self::ChangeDuration => kubectl.args(["edit", "--validate=false", "lease", lease]).env(

@@ -40,7 +40,7 @@ use super::{
     work_queue::{Key, WorkQueue},
 };
 use crate::{
-    lease::protocol::wire::LOCK_AND_NOTE_SELECTOR,
+    lease::protocol::wire::{Component, LOCK_AND_NOTE_SELECTOR},
     program::{
         observe::{
             foreign::{ELECTION_FIELDS, ELECTION_LABELS},
@@ -298,6 +298,13 @@ impl Controller {
 
     pub(crate) fn lease(&self, key: &Key) -> Option<Arc<ObservedLease>> {
         self.leases.locks.get(&key.to_ref())
+    }
+
+    /// Why the watch will never report this Lease, if it will not. Pauses and crash takeover act only on cached Leases.
+    pub(crate) fn why_unwatched(&self, lease: &ObservedLease) -> Option<&'static str> {
+        (lease.component == Component::Foreign && self.lease(&Key::of(lease)).is_none()).then_some(
+            "The operator does not watch this Lease. Remove its label app.kubernetes.io/component, or set that to stream-lock.",
+        )
     }
 
     pub(crate) fn object(&self, key: &Key) -> Option<Arc<CachedObject>> {

@@ -268,6 +268,8 @@ pub(crate) fn condition(
             "No leader has asked the operator for crash takeover.",
             now,
         )
+    } else if let Some(why) = controller.why_unwatched(lease) {
+        Condition::new(Reason::RequestRefused, why, now)
     } else if let Some((selector, pod)) = selector.zip(leaders_pod(lease).filter(is_missing)) {
         let text = format!(
             "No Pod named {} in this namespace matches {selector}. Give the leader's Pod these labels, or change the chart's value \

@@ -221,8 +221,10 @@ async fn apply_step(
 ) -> Result<Option<String>, LockError> {
     let (Step::Pause { stream, .. } | Step::Resume { stream, .. }) = step;
     let stream = StreamName::new(stream)?;
-    if matches!(step, Step::Pause { .. }) && is_foreign(controller, key).await? {
-        return Err(LockError::ActionRequired(FOREIGN.to_owned()));
+    if matches!(step, Step::Pause { .. })
+        && let Some(why) = read_refusal(controller, key).await?
+    {
+        return Err(LockError::ActionRequired(why.to_owned()));
     }
     let locks = service(controller, key, &stream)?;
     match step {
@@ -260,14 +262,22 @@ async fn apply_step(
     }
 }
 
-/// Whether the Lease belongs to another tool. Without `--all-leases`, such a Lease is not cached, so a cache miss needs a read.
-async fn is_foreign(controller: &Controller, key: &Key) -> Result<bool, LockError> {
+/// Why the operator does not pause this Lease. If it does not watch the Lease, it would never notice that it has to resume it.
+fn refusal(controller: &Controller, lease: &ObservedLease) -> Option<&'static str> {
+    lease
+        .foreign
+        .map(|_| FOREIGN)
+        .or_else(|| controller.why_unwatched(lease))
+}
+
+/// Like [`refusal`]. Without `--all-leases`, such a Lease is not cached, so a cache miss needs a read.
+async fn read_refusal(controller: &Controller, key: &Key) -> Result<Option<&'static str>, LockError> {
     if let Some(lease) = controller.lease(key) {
-        return Ok(lease.foreign.is_some());
+        return Ok(refusal(controller, &lease));
     }
     let leases = Api::<ObservedLease>::namespaced(controller.context.client.clone(), &key.namespace);
     let lease = get_if_exists(&leases, &key.name).await.map_err(explain)?;
-    Ok(lease.is_some_and(|lease| lease.foreign.is_some()))
+    Ok(lease.and_then(|lease| refusal(controller, &lease)))
 }
 
 /// Whether any object still asks for the pause. This bypasses the cache, because a stale cache must not resume a stream.

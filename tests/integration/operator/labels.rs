@@ -1,6 +1,7 @@
 //! Leases whose labels somebody else has set, as in the chart of an application.
 
 use kube::{ResourceExt, api::ListParams};
+use leasewarden::crd::{CRASH_TAKEOVER, Pause};
 
 use super::*;
 
@@ -63,4 +64,39 @@ async fn a_chart_with_a_lease_can_be_upgraded_and_its_leader_is_shown() {
     assert!(list(&["status", "--output=name"]).await.contains("orders"));
     let all = list(&["status", "--output=name", "--all-leases"]).await;
     assert_eq!(all.lines().count(), 4, "{all}");
+}
+
+#[tokio::test]
+async fn the_operator_promises_no_pause_or_crash_takeover_for_a_lease_that_it_does_not_watch() {
+    let mut stage = Stage::empty("chart-component").await;
+    stage.helm_applies("orders", &json!({COMPONENT: "worker"})).await;
+    let term = json!({"id": "w", "holder": "a", "transitions": 0, "container": "0a1b"}).to_string();
+    let metadata = json!({"annotations": {"leasewarden.dev/term": term}});
+    let held = json!({"metadata": metadata, "spec": {"holderIdentity": "a", "leaseDurationSeconds": 3600}});
+    stage.patch_lease("orders", held).await;
+    stage.helm_applies("free", &json!({COMPONENT: "worker"})).await;
+    let mut paused = spec("free");
+    paused.paused = Some(Pause::new("migration"));
+    stage.write_object("free", paused).await;
+    stage.write_object("orders", spec("orders")).await;
+    let namespace = stage.ns.name().to_owned();
+    stage.start(&[
+        "--pause-namespace",
+        &namespace,
+        "--crash-takeover-namespace",
+        &namespace,
+    ]);
+
+    for (name, kind) in [("free", READY), ("orders", CRASH_TAKEOVER)] {
+        let status = stage.says(name, kind, "RequestRefused").await;
+        let message = &status.condition(kind).unwrap().message;
+        assert!(message.contains("Remove its label"), "{message}");
+    }
+    stage.operator().says("spec.paused is not followed").await;
+    assert_eq!(stage.ns.lease("free").await["spec"], json!({}));
+
+    stage.helm_applies("free", &json!({})).await;
+    stage
+        .holder_is("free", Some("paused: migration (spec.paused)"))
+        .await;
 }

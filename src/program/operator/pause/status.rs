@@ -2,7 +2,7 @@
 
 use jiff::Timestamp;
 
-use super::{FOREIGN, needed_step, pause_of, permission};
+use super::{needed_step, pause_of, permission, refusal};
 use crate::{
     crd::READY,
     lock::is_declared_pause,
@@ -56,8 +56,8 @@ fn obstacle(
         return None;
     }
     let key = &object.lease();
-    if is_wanted && lease.is_some_and(|lease| lease.foreign.is_some()) {
-        return Some((Reason::RequestRefused, FOREIGN.to_owned()));
+    if let Some(why) = lease.and_then(|lease| refusal(controller, lease)) {
+        return Some((Reason::RequestRefused, why.to_owned()));
     }
     if needed_step(controller, key).is_some()
         && let Some(missing) = missing_permission(controller, object, key)
