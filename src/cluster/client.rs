@@ -48,6 +48,10 @@ const PING: Duration = Duration::from_secs(3);
 /// If a handshake takes longer than this, the next waiting request may open another connection.
 const HANDSHAKE: Duration = Duration::from_secs(1);
 
+/// How often a request is sent again after a GOAWAY. The other requests of a burst can end the next connection too, and the one after that.
+/// The limit is for a server that accepts no request at all.
+const RESENDS: usize = 20;
+
 /// A client for `config`. Call it inside the runtime that drives the connections.
 ///
 /// It repeats no request that a server may have processed, whatever `config` says. This call blocks while a credential plugin first runs.
@@ -115,15 +119,18 @@ impl Connection {
         }
     }
 
-    /// Sends the request once more if a GOAWAY says that it was not processed. The API server sends one with each 401, and when it stops.
+    /// Sends the request again while a GOAWAY says that it was not processed. The API server sends one with each 401, when it stops, and at
+    /// random with `--goaway-chance`.
     async fn send(&self, request: Request<Body>) -> Result<Response<Incoming>, HttpError> {
         let (head, body) = request.into_parts();
-        let copy = body.try_clone();
-        let reply = self.attempt(Request::from_parts(head.clone(), body)).await;
-        match copy.filter(|_| reply.as_ref().is_err_and(is_go_away)) {
-            Some(body) => self.attempt(Request::from_parts(head, body)).await,
-            None => reply,
+        for _ in 0..RESENDS {
+            let Some(copy) = body.try_clone() else { break };
+            let reply = self.attempt(Request::from_parts(head.clone(), copy)).await;
+            if !reply.as_ref().is_err_and(is_go_away) {
+                return reply;
+            }
         }
+        self.attempt(Request::from_parts(head, body)).await
     }
 
     async fn attempt(&self, mut request: Request<Body>) -> Result<Response<Incoming>, HttpError> {

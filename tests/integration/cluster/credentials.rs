@@ -1,7 +1,8 @@
 //! Tokens, files and impersonation.
 
+use futures_util::future::join_all;
 use leasewarden::{LeaseLockService, LockError};
-use leasewarden_harness::{kubectl, notice_standstill, output};
+use leasewarden_harness::{Process, http::get, kubectl, leasewarden, notice_standstill, output};
 use serde_json::{Value, json};
 
 use super::Access;
@@ -110,11 +111,32 @@ async fn the_first_call_with_a_wrong_token_names_the_credentials() {
         let (answer, standstill) = notice_standstill(acquire(&locks, "orders", "a", secs(60))).await;
         let names_them = matches!(&answer, Err(LockError::ActionRequired(why)) if why.contains("(401)"));
         assert!(
-            names_them
-                || answer.is_err() && standstill.excuses("a request met the GOAWAY of a later list too"),
+            names_them || answer.is_err() && standstill.excuses("a request timed out"),
             "{answer:?}"
         );
     }
+}
+
+/// `--goaway-chance` closes at most one connection in 50 requests. A wrong token closes each, so a request of a burst meets several GOAWAYs.
+#[tokio::test]
+async fn each_request_of_a_burst_is_answered_although_the_server_keeps_closing_connections() {
+    let access = Access::new("go-away").await;
+    let kubeconfig = access.write_kubeconfig(&only(&json!({"token": "wrong"})));
+    let mut serve = leasewarden(&["serve", "--listen=127.0.0.1:0", "--log-format=json"]);
+    let server = Process::start(serve.env("KUBECONFIG", kubeconfig));
+    let address = &server.address().await;
+    let read = |stream| async move {
+        let url = format!("http://{address}/v1/streams/s{stream}");
+        for _ in 0..5 {
+            let (reply, standstill) = notice_standstill(get(&url)).await;
+            let is_timeout = reply.body.contains("did not answer within");
+            assert!(
+                reply.body.contains("(401)") || is_timeout && standstill.excuses("a request timed out"),
+                "{reply:?}"
+            );
+        }
+    };
+    join_all((0..48).map(read)).await;
 }
 
 #[tokio::test]
