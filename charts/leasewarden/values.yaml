@@ -164,7 +164,7 @@ metrics:
   # -- Port for metrics.
   port: 8080
   secure:
-    # -- Serve metrics over TLS, and only to clients that may `get` the path. This needs `scope: Cluster`.
+    # -- Serve metrics over TLS, and only to clients that may `get` the path. Only then do metrics and alerts have failure messages. This needs `scope: Cluster`.
     enabled: false
     # -- A Secret of type `kubernetes.io/tls` with the certificate. Empty: a self-signed certificate.
     certificateSecret: ""

@@ -196,11 +196,14 @@ async fn a_hook_that_retries_for_ever_shows_as_failing(shop: Shop) {
         })
         .await;
         let metric = eventually("the metric", async || stage.metric("stream_failure_info").await).await;
+        assert!(
+            metric.contains("kubectl describe") && !metric.contains(SECRET),
+            "{metric}"
+        );
         let lease = stage.ns.lease(STREAM).await;
-        for shown in
-            tables
-                .into_iter()
-                .chain([format!("{object:?}"), work.to_string(), metric, lease.to_string()])
+        for shown in tables
+            .into_iter()
+            .chain([format!("{object:?}"), work.to_string(), lease.to_string()])
         {
             assert!(
                 shown.contains("fails on its events") && !shown.contains(SECRET),

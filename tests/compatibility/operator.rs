@@ -5,7 +5,7 @@ use kube::{
     Api,
     api::{DynamicObject, Patch, PatchParams},
 };
-use leasewarden_harness::{Store, eventually};
+use leasewarden_harness::{Store, assert_announced, eventually};
 use serde_json::{Value, json};
 
 use crate::{
@@ -83,10 +83,14 @@ impl Operated {
         .await
     }
 
-    /// The samples of the stream, without the namespace and the time.
+    /// The samples of the stream, without the namespace, the time and the texts that need a login.
     async fn metrics(&self) -> Facts {
         let page = self.operator.request("/metrics", "").await.body;
         let page = page.replace(self.readers[0].namespace().name(), "");
+        assert_announced(
+            "**The operator's metrics have failure messages and the reasons for pauses only with `metrics.secure.enabled`.**",
+        );
+        let page = page.replace(PAUSE, "paused");
         let samples = page
             .lines()
             .filter_map(|line| line.strip_prefix("leasewarden_stream_"))
@@ -96,7 +100,7 @@ impl Operated {
             });
         let samples = samples.map(|line| match line.rsplit_once(' ') {
             Some((series, _)) if series.contains("timestamp") => series,
-            _ => line,
+            _ => line.split_once(",message=").map_or(line, |(series, _)| series),
         });
         samples.map(str::to_owned).collect()
     }

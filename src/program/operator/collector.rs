@@ -12,7 +12,7 @@ use prometheus_client::{
 use super::{cached_object::CachedObject, context::Context, controller::Controller};
 use crate::{
     crd::{ChangeStreamLeaderStatus, READY},
-    lock::Skips,
+    lock::{Skips, pause_reason},
     program::{
         http::STANDBYS_HELP,
         observe::{
@@ -50,7 +50,7 @@ impl Collector for StreamMetrics {
         ConstGauge::new(1_i64).encode(family.encode_family(&version)?)?;
 
         let failing = self.context.requests.failing().into_iter();
-        let mut failing: Vec<_> = failing.map(|(kind, _)| (kind.verb, kind.resource)).collect();
+        let mut failing: Vec<_> = failing.map(|kind| (kind.verb, kind.resource)).collect();
         failing.dedup();
         let help = "1 if the last request of this kind failed";
         let mut family = encoder.encode_descriptor("request_failing", help, None, MetricType::Gauge)?;
@@ -84,6 +84,7 @@ impl Collector for StreamMetrics {
         let mut page = StreamEncoder {
             encoder,
             streams: &streams,
+            is_public: !self.context.args.metrics_secure,
         };
         let standbys = self.standbys();
         page.locks(&standbys)?;
@@ -223,6 +224,12 @@ impl<'a> Stream<'a> {
         (work.failures > 0 || work.problem.is_some()).then_some((work.failures, cause))
     }
 
+    /// Stands in for the cause of a failure. An alert shows it after "Cause:".
+    fn where_to_look(&self) -> String {
+        let [(_, namespace), (_, name), _] = self.labels();
+        format!("see `kubectl describe csleaders {name} --namespace {namespace}`")
+    }
+
     fn standbys(&self, standbys: &Standbys) -> Option<i64> {
         if self.is_inactive {
             return None;
@@ -248,6 +255,8 @@ fn is_blocked(status: &ChangeStreamLeaderStatus) -> bool {
 struct StreamEncoder<'a, 'e> {
     encoder: DescriptorEncoder<'e>,
     streams: &'a [Stream<'a>],
+    /// Whether any Pod can read the metrics. They then have no free text of a namespace: no failure message, and no reason for a pause.
+    is_public: bool,
 }
 
 impl<'a> StreamEncoder<'a, '_> {
@@ -266,8 +275,11 @@ impl<'a> StreamEncoder<'a, '_> {
             stream.standbys(standbys)
         })?;
         let holder = "The instance that leads the stream";
+        let is_public = self.is_public;
         self.info("stream_holder_info", holder, |stream| {
-            Some([("holder", stream.status.holder_identity.as_deref()?)])
+            let holder = stream.status.holder_identity.as_deref()?;
+            let is_hidden = is_public && pause_reason(holder).is_some();
+            Some([("holder", if is_hidden { "paused" } else { holder })])
         })?;
         let transitions = "How often the lock of the stream was acquired";
         self.counter("stream_transitions", transitions, Stream::transitions)
@@ -280,8 +292,15 @@ impl<'a> StreamEncoder<'a, '_> {
         let failures = "How many leaderships in a row have failed. Absent if the work is well";
         self.gauge("stream_failures", failures, Stream::failures)?;
         let message = "The problem of the work, or else its last failure";
+        let is_public = self.is_public;
         self.info("stream_failure_info", message, |stream| {
-            Some([("message", stream.trouble()?.1?)])
+            let cause = stream.trouble()?.1?;
+            let message = if is_public {
+                stream.where_to_look()
+            } else {
+                cause.clone()
+            };
+            Some([("message", message)])
         })?;
         let finished = "How many leaderships have finished their work";
         self.counter("stream_finished_runs", finished, Stream::finished_runs)?;

@@ -117,16 +117,14 @@ impl Requests {
         })
     }
 
-    /// Which kinds of requests fail, and why. This leaves out Events and adoptions, because no status depends on them.
-    pub(crate) fn failing(&self) -> Vec<(RequestKind, Problem)> {
+    /// Which kinds of requests fail. This leaves out Events and adoptions, because no status depends on them.
+    pub(crate) fn failing(&self) -> Vec<RequestKind> {
         let failing = lock(&self.failing);
         let needed = failing
             .iter()
             .filter(|(_, failure)| failure.is_current())
             .filter(|(kind, _)| !kind.resource.starts_with("events.") && kind.verb != "patch");
-        needed
-            .map(|(kind, failure)| (kind.clone(), failure.problem.clone()))
-            .collect()
+        needed.map(|(kind, _)| kind.clone()).collect()
     }
 
     /// Why the API server refuses requests for one of these resources, if it does.
@@ -382,9 +380,10 @@ mod tests {
         let kind = RequestKind::of(&request);
         let reply = |status| requests.report(&kind, problem(&kind, &status));
         reply(status(403, "forbidden"));
-        let failing = requests.failing();
+        assert_eq!(requests.failing(), std::slice::from_ref(&kind));
+        let why = lock(&requests.failing)[&kind].problem.to_string();
         let text = "missing permission (403): watch leases.coordination.k8s.io in all namespaces";
-        assert!(failing[0].1.to_string().starts_with(text), "{failing:?}");
+        assert!(why.starts_with(text), "{why}");
         for about_one_object in [status(409, ""), status(403, "a webhook denied the request")] {
             reply(about_one_object);
             assert!(requests.failing().is_empty());

@@ -133,7 +133,7 @@ async fn operate(args: Args) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// The answer of `/readyz`: the role of this replica, or why it is not ready.
+/// The answer of `/readyz`: the role of this replica, or why it is not ready. Anybody may ask, so only the log has the API server's replies.
 fn readiness(
     requests: &Requests,
     controllers: &[Arc<Controller>],
@@ -143,7 +143,7 @@ fn readiness(
     let fails_in = |namespace: &Option<String>| {
         failing
             .iter()
-            .any(|(kind, _)| kind.namespace.is_none() || kind.namespace == *namespace)
+            .any(|kind| kind.namespace.is_none() || kind.namespace == *namespace)
     };
     // One namespace that refuses the operator, or is gone, must not stop a rollout. The log and the metrics report it.
     let serves_a_namespace = |controller: &Arc<Controller>| {
@@ -154,7 +154,10 @@ fn readiness(
         controller.leases.locks.find(is_served).is_some()
     };
     if !failing.is_empty() && !controllers.iter().any(serves_a_namespace) {
-        let problems: Vec<_> = failing.iter().map(|(_, problem)| problem.to_string()).collect();
+        let problems: Vec<_> = failing
+            .iter()
+            .map(|kind| format!("cannot {kind}. See the log"))
+            .collect();
         return Err(problems.join("\n"));
     }
     if !controllers

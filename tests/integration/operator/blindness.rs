@@ -43,8 +43,12 @@ async fn without_permission_to_watch_it_is_not_ready_and_names_the_permission() 
     proxy.cut_connections();
 
     let says = "missing permission (403): watch leases.coordination.k8s.io in namespace";
+    let shown = format!(
+        "cannot watch leases.coordination.k8s.io in namespace {}. See the log\n",
+        stage.ns.name()
+    );
     let operator = stage.operator();
-    operator.is_unready(Some(says)).await;
+    operator.is_unready(Some(&shown)).await;
     operator.says(says).await;
     let metric = "leasewarden_request_failing{verb=\"watch\",resource=\"leases.coordination.k8s.io\"}";
     assert_eq!(operator.metric(metric).await, Some(1.0));

@@ -108,12 +108,12 @@ impl Program {
     async fn hides_refusals(&self) {
         let (_, probe) = self.get("/readyz").await;
         let (_, metrics) = self.get("/metrics").await;
-        for text in [probe, self.stderr()] {
-            assert!(
-                !text.contains("(403): list pods") && !text.contains("(403): watch pods"),
-                "{text}"
-            );
-        }
+        assert!(!probe.contains(" pods"), "{probe}");
+        let log = self.stderr();
+        assert!(
+            !log.contains("(403): list pods") && !log.contains("(403): watch pods"),
+            "{log}"
+        );
         let is_refusal =
             |line: &&str| line.starts_with("leasewarden_request_failing") && line.contains("pods");
         assert_eq!(metrics.lines().find(is_refusal), None);

@@ -43,6 +43,16 @@ async fn only_authorized_clients_can_read(plane: &ControlPlane, prometheus: &str
     args.push("--metrics-secure");
     let operator = Program::operator(plane.kubeconfig_path(), &args);
     reads(&operator, prometheus).await;
+    super::serving::fail_and_pause(LeaseLockService::builder(plane.kube_config()).build().unwrap()).await;
+    eventually("prometheus gets the texts", async || {
+        let page = operator
+            .get_as("/metrics", Some(prometheus))
+            .await
+            .unwrap_or_default();
+        page.contains(r#"message="cannot pay alice@example.com""#)
+            && page.contains(r#"holder="paused: fraud by alice (kim)""#)
+    })
+    .await;
     assert_eq!(operator.get_as("/metrics", Some(&nobody)).await, Err(403));
     assert_eq!(operator.get_as("/metrics", Some("made-up")).await, Err(401));
     assert_eq!(operator.get_as("/metrics", None).await, Err(401));

@@ -153,6 +153,46 @@ async fn by_default_it_serves_on_ipv4_and_ipv6() {
     }
 }
 
+/// Lets the stream `orders` fail, and pauses the stream `returns`, each with a text that only its namespace may read.
+pub(super) async fn fail_and_pause(locks: LeaseLockService) {
+    let elector = leasewarden::LeaderElector::new(locks).ttl(Ttl::new(HOUR).unwrap());
+    let elector = elector.name("kim").unwrap();
+    let leadership = elector.lead("orders").await.unwrap();
+    leadership.fail("cannot pay alice@example.com");
+    leadership.release().await;
+    elector.lead("returns").await.unwrap().release().await;
+    elector
+        .pause("returns", "fraud by alice", None, LIMIT)
+        .await
+        .unwrap();
+}
+
+#[tokio::test]
+async fn metrics_that_need_no_login_have_no_failure_message_and_no_reason_for_a_pause() {
+    let mut stage = Stage::empty("public-metrics").await;
+    stage.start(&SERVES);
+    fail_and_pause(stage.ns.locks()).await;
+    let command = format!(
+        "kubectl describe csleaders orders --namespace {}",
+        stage.ns.name()
+    );
+    let page = eventually("both streams have metrics", async || {
+        let (_, page) = stage.operator().get("/metrics").await;
+        let has_both = page.contains(r#"stream="orders",message="#)
+            && page.contains(r#"stream="returns",holder="paused"#);
+        has_both.then_some(page)
+    })
+    .await;
+    assert!(!page.contains("alice"), "{page}");
+    assert!(
+        page.contains(&command) && page.contains(r#"holder="paused"}"#),
+        "{page}"
+    );
+    let words: Vec<_> = command.split(' ').skip(1).collect();
+    let described = output(&mut kubectl(stage.control_plane, &words)).await.success();
+    assert!(described.contains("cannot pay alice@example.com"), "{described}");
+}
+
 #[tokio::test]
 async fn it_is_alive_but_not_ready_until_the_api_server_was_found() {
     let (_folder, file) = to_nowhere();
