@@ -29,7 +29,7 @@ mod tcp;
 
 pub(crate) use client::{client, clients};
 pub use error::ClusterError;
-pub(crate) use error::advice_for;
+pub(crate) use error::{advice_for, rejected_credentials};
 pub use kubeconfig::{config, config_from};
 pub(crate) use kubeconfig::{find, log_in};
 #[cfg(test)]

@@ -35,11 +35,14 @@ const BACKOFF_MAX: Duration = Duration::from_secs(20);
 /// default. The kubelet waits a second for the reply.
 const PROBE_WAIT: Duration = Duration::from_millis(500);
 
-/// A check of permissions. It ends when this is dropped.
-#[derive(Debug)]
+/// How long a call with a shorter limit still waits for the first answer.
+const CALL_WAIT: Duration = Duration::from_secs(2);
+
+/// A check of permissions. It ends when the last clone is dropped.
+#[derive(Debug, Clone)]
 pub(crate) struct Permissions {
     state: watch::Receiver<State>,
-    _task: Option<AbortOnDropHandle<()>>,
+    _task: Option<Arc<AbortOnDropHandle<()>>>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -91,7 +94,7 @@ impl Permissions {
         });
         Self {
             state,
-            _task: Some(AbortOnDropHandle::new(task)),
+            _task: Some(Arc::new(AbortOnDropHandle::new(task))),
         }
     }
 
@@ -102,6 +105,22 @@ impl Permissions {
             State::Denied(problem) => Some(problem.clone()),
             State::NotDenied => None,
         }
+    }
+
+    /// What the last answer has denied.
+    pub(crate) fn denial(&self) -> Option<LockError> {
+        match &*self.state.borrow() {
+            State::Denied(problem) => Some(LockError::ActionRequired(problem.clone())),
+            State::Waiting | State::NotDenied => None,
+        }
+    }
+
+    /// Holds back a call while there is a [`problem`](Self::problem), for at most its `limit`. Fails if a denial lasts that long.
+    pub(crate) async fn wait(&self, limit: Option<Duration>) -> Result<(), LockError> {
+        let limit = limit.unwrap_or(Duration::MAX).max(CALL_WAIT);
+        let mut state = self.state.clone();
+        drop(timeout(limit, state.wait_for(|state| *state == State::NotDenied)).await);
+        self.denial().map_or(Ok(()), Err)
     }
 
     /// Waits a moment for the first answer, so that a healthy process passes its first probe.

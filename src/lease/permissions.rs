@@ -19,8 +19,8 @@ use super::{
     service::LeaseLockService,
 };
 use crate::{
+    cluster::rejected_credentials,
     lock::{LockError, StreamName, chain},
-    support::{log::emit, telemetry::LEASE},
 };
 
 const GROUP: &str = "coordination.k8s.io";
@@ -54,13 +54,12 @@ struct Verdict {
     evaluation_error: String,
 }
 
-/// All that a user may do in a namespace. The reply's `evaluationError` is ignored, because a binding of a deleted Role causes one.
+/// All that RBAC lets a user do in a namespace. The reply's `evaluationError` is ignored, because a binding of a deleted Role causes one.
+/// So is `incomplete`, which any authorization webhook causes, as on managed clusters. Such a list still has all rules of RBAC.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Rules {
     resource_rules: Option<Vec<Rule>>,
-    /// True if an authorizer, such as a webhook, cannot list its rules.
-    incomplete: bool,
 }
 
 #[derive(Default, Deserialize)]
@@ -100,7 +99,7 @@ impl Access<'_> {
         Ok(missing)
     }
 
-    /// Returns the verbs that a leader needs, and that the user certainly may not use on any Lease.
+    /// Returns the verbs that a leader needs, and that the user may not use on any Lease.
     async fn missing_for_all(&self) -> kube::Result<Vec<&'static str>> {
         let mut missing = self.missing(&ALWAYS_NEEDED, None).await?;
         if missing.is_empty() {
@@ -116,16 +115,6 @@ impl Access<'_> {
                 .flatten()
                 .any(|rule| rule.allows(verb))
         });
-        if rules.incomplete && !missing.is_empty() {
-            let (namespace, error) = (self.namespace.to_owned(), self.denial(&missing, None));
-            emit(move || {
-                tracing::warn!(
-                    target: LEASE, namespace, error,
-                    "this process can probably lead nothing. It counts as ready, because the cluster cannot list all its permissions"
-                );
-            });
-            missing.clear();
-        }
         Ok(missing)
     }
 
@@ -201,6 +190,9 @@ impl LeaseLockService {
                 )),
                 // Let the check pass: this cluster forbids or lacks access reviews, so a retry would not help.
                 Ok(Err(error)) if is_forbidden_or_absent(&error) => Ok(()),
+                Ok(Err(kube::Error::Api(status))) if status.code == 401 => {
+                    Err(LockError::ActionRequired(rejected_credentials()))
+                }
                 Ok(Err(error)) => Err(LockError::Unknown(chain(&error))),
                 Err(_) => Err(LockError::Unknown(format!(
                     "the API server did not answer within {LIMIT:?}"

@@ -2,7 +2,6 @@
 
 use tokio::join;
 
-use super::label::Labeler;
 use crate::{LockService, StreamName, election::Permissions};
 
 #[derive(Debug, Default)]
@@ -13,14 +12,10 @@ pub(crate) struct Readiness {
 
 impl Readiness {
     /// Starts the checks. `serve` has no `stream`, because its clients name theirs later.
-    pub(crate) fn start(
-        locks: &dyn LockService,
-        stream: Option<&StreamName>,
-        labeler: Option<&Labeler>,
-    ) -> Self {
+    pub(crate) fn start(locks: &dyn LockService, stream: Option<&StreamName>, label: Permissions) -> Self {
         Self {
             locks: Permissions::check(locks, stream),
-            label: labeler.map_or_default(Labeler::check_permissions),
+            label,
         }
     }
 
@@ -28,6 +23,11 @@ impl Readiness {
     pub(crate) async fn check(&self, leads_checked_stream: bool) -> Result<(), String> {
         join!(self.locks.wait_briefly(), self.label.wait_briefly());
         let problem = self.locks.problem().filter(|_| !leads_checked_stream);
-        problem.or_else(|| self.label.problem()).map_or(Ok(()), Err)
+        // Anybody may ask the probe, so leave out the API server's reply. That of an admission policy can quote the Pod.
+        let label = self
+            .label
+            .problem()
+            .map(|_| "cannot label this Pod yet. See the log".to_owned());
+        problem.or(label).map_or(Ok(()), Err)
     }
 }

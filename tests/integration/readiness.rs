@@ -7,7 +7,10 @@ use k8s_openapi::api::rbac::v1::Role;
 use kube::api::{DeleteParams, Patch, PatchParams};
 use leasewarden_controlplane::ControlPlane;
 use leasewarden_faultproxy::{Canned, Fault, FaultProxy, Match};
-use leasewarden_harness::http::{Reply, get, post};
+use leasewarden_harness::{
+    Standstill,
+    http::{Reply, Request, Streaming, get, post},
+};
 use serde_json::{Value, json};
 
 use crate::support::*;
@@ -76,6 +79,13 @@ impl Probed {
         get(&format!("{}{path}", self.url)).await
     }
 
+    /// A client of `serve` that asks for the stream with the name of this kind of work.
+    async fn asks(&self, kind: &str, options: Value) -> Streaming {
+        let url = format!("http://{}/v1/streams/{kind}/lead", self.process.address().await);
+        let request = Request::new("POST", &url).header("Leasewarden-Kind", kind);
+        request.body(options.to_string()).open().await.unwrap()
+    }
+
     async fn gets_ready(&self) {
         eventually("it is ready", async || match self.get("/readyz").await {
             reply if reply.status == 200 => Ok(()),
@@ -86,16 +96,37 @@ impl Probed {
 
     /// The log and the probe both say this.
     async fn is_denied(&self, text: &str) {
+        self.is_unready(text, text).await;
+    }
+
+    /// Only the log says this, because anybody may ask the probe.
+    async fn cannot_label(&self, text: &str) {
+        self.is_unready(text, "cannot label this Pod").await;
+        assert!(!self.get("/readyz").await.body.contains(text));
+    }
+
+    async fn is_unready(&self, text: &str, shown: &str) {
         eventually(("it is denied", text), async || {
             let (reply, log) = (self.get("/readyz").await, self.process.stderr());
             let is_logged = log
                 .lines()
                 .any(|line| line.contains(NOT_READY) && line.contains(text));
-            let is_shown = reply.status == 503 && reply.body.contains(text);
+            let is_shown = reply.status == 503 && reply.body.contains(shown);
             (is_logged && is_shown).then_some(()).ok_or((reply, log))
         })
         .await;
         assert_eq!(self.get("/healthz").await.status, 200);
+    }
+}
+
+/// Skips lines until one has this text. The client must not lead before that.
+async fn hears(client: &mut Streaming, text: &str) {
+    loop {
+        let line = client.line().await.expect(text);
+        if line.contains(text) {
+            return;
+        }
+        assert!(line.contains("waiting"), "{line}");
     }
 }
 
@@ -175,40 +206,66 @@ async fn a_server_is_unready_if_no_rule_is_about_leases_or_its_role_is_gone() {
 }
 
 #[tokio::test]
-async fn a_server_only_warns_if_the_cluster_cannot_list_its_rules() {
+async fn a_server_without_a_role_is_unready_although_a_webhook_cannot_list_its_rules() {
     let team = Team::new("ready-webhook", json!([])).await;
-    let review = json!({"status": {"resourceRules": null, "incomplete": true}}).to_string();
-    let answer = Fault::Respond(Canned::plain(StatusCode::CREATED, &review));
-    team.proxy.rule(Match::post("selfsubjectrulesreviews"), answer);
+    let lists = |rules: Value| {
+        let review = json!({"status": {"resourceRules": rules, "incomplete": true}}).to_string();
+        let answer = Fault::Respond(Canned::plain(StatusCode::CREATED, &review));
+        team.proxy.clear_rules();
+        team.proxy.rule(Match::post("selfsubjectrulesreviews"), answer);
+    };
+    lists(Value::Null);
     let server = team.start(SERVE, &[]).await;
-    server.process.logs("can probably lead nothing").await;
+    server.is_denied(": get, update leases").await;
+    lists(json!([leases(&["get", "update"], &["orders"])]));
     server.gets_ready().await;
-    assert!(!server.process.stderr().contains(NOT_READY));
 }
 
 #[tokio::test]
-async fn the_label_needs_the_own_pod_and_only_the_permission_to_patch_it() {
+async fn only_jobs_and_plain_locks_compete_until_the_process_can_patch_its_own_pod() {
     let team = Team::new("ready-label", json!([worker()])).await;
     let both = [
         team.start(RUN, &["--label-leader"]).await,
         team.start(SERVE, &["--label-leader", "--store=local:locks.db"])
             .await,
     ];
-    both[0].process.logs("this process leads").await;
+    let mut service = both[1].asks("service", json!({})).await;
+    let without_probes = Process::start(&mut team.command(RUN, &["--label-leader", "--store=local:own.db"]));
     for one in &both {
-        one.is_denied("cannot patch resource").await;
-        assert!(!one.process.stderr().contains("a Service can select"));
+        one.cannot_label("cannot patch resource").await;
+    }
+    let mut limited = both[1].asks("service", json!({"wait_ms": 0})).await;
+    let mut job = team.command(&["run", "orders", "--label-leader", "--no-wait"], &[]);
+    let mut job = Process::start(job.args(["--", "echo", "ran"]));
+    for kind in ["job", "lock"] {
+        hears(&mut both[1].asks(kind, json!({})).await, "leading").await;
+    }
+    hears(&mut service, "cannot patch resource").await;
+    hears(&mut limited, "action-required").await;
+    // The stream is free, because the first `run` does not compete.
+    job.prints("ran").await;
+    assert!(!both[1].process.stderr().contains("a Service can select"));
+    for run in [&both[0].process, &without_probes] {
+        let log = run.stderr();
+        assert!(
+            !log.contains("this process leads") && !log.contains("a Service can select"),
+            "{log}"
+        );
     }
 
     let patch =
         json!({"apiGroups": [""], "resources": ["pods"], "verbs": ["patch"], "resourceNames": ["shop"]});
     team.grant(json!([worker(), patch])).await;
     for one in &both {
-        one.is_denied("Check the variables POD_NAME").await;
+        one.cannot_label("Check the variables POD_NAME").await;
     }
     team.ns.create_pod(json!({"name": "shop"})).await;
     for one in &both {
         one.gets_ready().await;
+    }
+    hears(&mut service, "leading").await;
+    for run in [&both[0].process, &without_probes] {
+        run.logs("this process leads").await;
     }
 }
 
@@ -223,9 +280,18 @@ async fn a_policy_that_refuses_the_label_keeps_the_pod_unready() {
         );
         team.start(RUN, &["--label-leader"])
             .await
-            .is_denied("refused the request")
+            .cannot_label("refused the request")
             .await;
     }
+    let mut limited = team.command(&["run", "orders", "--label-leader", "--wait=2s"], &[]);
+    let standstill = Standstill::watch();
+    let refused = output(limited.args(["--", "true"])).await;
+    let is_named =
+        refused.code() == Some(69) && refused.stderr.contains("cannot lead orders: no service competes");
+    assert!(
+        is_named || standstill.excuses("the check had no answer within the wait"),
+        "{refused}"
+    );
 }
 
 #[tokio::test]
@@ -271,6 +337,25 @@ async fn the_address_for_probes_needs_no_token_and_reaches_no_lock() {
     let beside_run = Process::start(beside_run.env("LEASEWARDEN_METRICS_BIND_ADDRESS", taken));
     let health = format!("http://{}/healthz", beside_run.address().await);
     assert_eq!(get(&health).await.status, 200);
+}
+
+#[tokio::test]
+async fn a_process_is_unready_until_its_credentials_have_worked() {
+    let team = Team::new("ready-token", json!([worker()])).await;
+    let answer = Fault::Respond(Canned::status(StatusCode::UNAUTHORIZED, "Unauthorized"));
+    let rejection = team.proxy.rule(Match::any(), answer);
+    let both = [team.start(RUN, &[]).await, team.start(SERVE, &[]).await];
+    for one in &both {
+        one.is_denied("credentials (401)").await;
+    }
+    let labels = team
+        .start(SERVE, &["--label-leader", "--store=local:locks.db"])
+        .await;
+    labels.cannot_label("credentials (401)").await;
+    rejection.remove();
+    for one in &both {
+        one.gets_ready().await;
+    }
 }
 
 #[tokio::test]

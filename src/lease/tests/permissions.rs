@@ -125,12 +125,7 @@ async fn a_denial_outlasts_an_outage_and_ends_with_the_grant() {
 
 #[tokio::test(start_paused = true)]
 async fn without_an_answer_it_is_ready_after_a_while_and_goes_on_asking() {
-    for fault in [
-        Fault::Late(HOUR),
-        Fault::Refuse(401, 0),
-        Fault::Refuse(429, 1),
-        Fault::Refuse(500, 0),
-    ] {
+    for fault in [Fault::Late(HOUR), Fault::Refuse(429, 1), Fault::Refuse(500, 0)] {
         let (_server, a) = denying(&["update"]);
         a.fail("review", usize::MAX, fault);
         let permissions = check(&a);
@@ -144,6 +139,17 @@ async fn without_an_answer_it_is_ready_after_a_while_and_goes_on_asking() {
             "{fault:?}"
         );
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn rejected_credentials_are_a_denial_until_they_work() {
+    let (_server, a) = denying(&[]);
+    a.fail("review", usize::MAX, Fault::Refuse(401, 0));
+    let permissions = check(&a);
+    sleep(SECOND * 600).await;
+    assert!(permissions.problem().unwrap().contains("credentials (401)"));
+    a.disturb(|_| None);
+    assert_eq!(missing_after(21, &permissions).await, None);
 }
 
 #[tokio::test(start_paused = true)]

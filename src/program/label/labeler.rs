@@ -70,6 +70,8 @@ impl Labeler {
     }
 
     /// Starts to check whether this process may label its own Pod. The permission to `list` Pods is optional, and is not checked.
+    ///
+    /// A service must wait for this check before it competes. A leader without the label would leave the Service empty.
     pub(crate) fn check_permissions(&self) -> Permissions {
         let pods = self.pods.clone();
         Permissions::check_with(&Handle::current(), "label its Pod", None, move || {

@@ -12,7 +12,7 @@ use tokio::time::timeout;
 
 use super::marks::Labels;
 use crate::{
-    cluster::advice_for,
+    cluster::rejected_credentials,
     lock::{LockError, chain},
     program::targets,
     support::log::emit,
@@ -24,6 +24,8 @@ pub(super) const RETRY: Duration = Duration::from_secs(1);
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Error {
+    #[error("{}", rejected_credentials())]
+    Unauthorized,
     /// Some admission policies also answer with 403, so the message begins with the server's text.
     #[error("{0}. Check that the Pod's Role allows `patch` and `list` on pods")]
     Forbidden(String),
@@ -74,9 +76,12 @@ impl Pods {
     pub(super) async fn check_patch(self) -> Result<(), LockError> {
         match self.relabel_own(&Labels::new(), &Labels::new()).await {
             Ok(_) => Ok(()),
-            Err(error @ (Error::Forbidden(_) | Error::Refused(_) | Error::NotFound)) => Err(
-                LockError::ActionRequired(format!("cannot patch the Pod {}: {error}", self.own)),
-            ),
+            Err(
+                error @ (Error::Unauthorized | Error::Forbidden(_) | Error::Refused(_) | Error::NotFound),
+            ) => Err(LockError::ActionRequired(format!(
+                "no service competes for its lock until this process can patch the Pod {}: {error}",
+                self.own
+            ))),
             Err(error) => Err(LockError::Unknown(error.to_string())),
         }
     }
@@ -110,14 +115,11 @@ async fn send<T>(request: impl Future<Output = kube::Result<T>>) -> Result<T, Er
     reply.map_err(|error| match error {
         kube::Error::Api(status) => match status.code {
             400 | 422 => Error::Refused(status.message),
+            401 => Error::Unauthorized,
             403 => Error::Forbidden(status.message),
             404 => Error::NotFound,
             409 => Error::Conflict,
-            code => Error::Other(format!(
-                "the API server answered {code}: {}{}",
-                status.message,
-                advice_for(code)
-            )),
+            code => Error::Other(format!("the API server answered {code}: {}", status.message)),
         },
         error => Error::Other(chain(&error)),
     })

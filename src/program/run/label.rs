@@ -4,6 +4,7 @@ use tokio::sync::watch;
 
 use crate::{
     Leadership,
+    election::Permissions,
     program::{
         cli::run::Args,
         label::{LabelTask, Labeler, Lead},
@@ -15,17 +16,20 @@ use crate::{
 pub(super) struct Label {
     lead: watch::Sender<Option<Lead>>,
     task: Option<LabelTask>,
+    pub(super) permissions: Permissions,
 }
 
 impl Label {
     pub(super) fn start(labeler: Labeler) -> Self {
         let (lead, current) = watch::channel(None);
+        let permissions = labeler.check_permissions();
         let task = labeler.start(current.clone(), move || {
             current.borrow().iter().cloned().collect()
         });
         Self {
             lead,
             task: Some(task),
+            permissions,
         }
     }
 

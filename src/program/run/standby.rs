@@ -15,7 +15,7 @@ use super::{
 use crate::program::cli::run::Args;
 use crate::{
     LeaderElector, Leadership, LockError,
-    election::{Call, Ending},
+    election::{Call, Ending, Permissions},
     program::{print::note, targets, text::printable},
     support::{
         backoff::backoff,
@@ -33,12 +33,13 @@ const STORE_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) async fn stand_by(
     args: &Args,
     elector: &LeaderElector,
+    may_label: &Permissions,
     signals: &mut Signals,
 ) -> Result<Leadership, u8> {
     let stop = CancellationToken::new();
     let mut signal = None;
     let answer = select! {
-        answer = compete(args, elector, &stop) => answer,
+        answer = compete(args, elector, may_label, &stop) => answer,
         error = args.store.outdated(&*elector.settings.locks, &args.stream) => Some(Err(error)),
         () = async {
             signal = Some(signals.next_end().await);
@@ -80,6 +81,7 @@ pub(super) async fn stand_by(
 async fn compete(
     args: &Args,
     elector: &LeaderElector,
+    may_label: &Permissions,
     stop: &CancellationToken,
 ) -> Option<Result<Leadership, LockError>> {
     let (wait, store_timeout) = if args.no_wait {
@@ -88,6 +90,11 @@ async fn compete(
         (args.wait.unwrap_or(Duration::MAX), STORE_TIMEOUT)
     };
     let (began, mut failures) = (Instant::now(), 0);
+    if !args.is_job()
+        && let Err(denial) = stop.run_until_cancelled(may_label.wait(args.wait)).await?
+    {
+        return Some(Err(denial));
+    }
     // Keep the last error across calls. If the only request of the last call times out, the error must still name the earlier refusal.
     let last_error = Arc::default();
     loop {

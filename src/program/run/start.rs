@@ -133,16 +133,16 @@ async fn lead(
         let metrics = metrics.clone();
         move |event| metrics.count_error(&event)
     });
+    let label = labeler.map_or_default(Label::start);
     if let Some(address) = &args.metrics_bind_address {
         // Check readiness only if the probes are served. Otherwise nobody would read the result, and a cron job would pay for the check.
-        let readiness = Readiness::start(&*locks, Some(&args.stream), labeler.as_ref());
+        let readiness = Readiness::start(&*locks, Some(&args.stream), label.permissions.clone());
         let standbys = StandbysMetric(elector.shared.replica.clone());
         metrics
             .clone()
             .serve(address, &args.stream, standbys, readiness)
             .await?;
     }
-    let label = labeler.map_or_default(Label::start);
     let code = take_turns(
         &args,
         grace_period,
@@ -177,7 +177,7 @@ async fn take_turns(
 ) -> Result<u8, Box<dyn Error>> {
     let mut restarts = 0;
     loop {
-        let leadership = match stand_by(args, elector, signals).await {
+        let leadership = match stand_by(args, elector, &label.permissions, signals).await {
             Ok(leadership) => leadership,
             Err(code) => return Ok(code),
         };

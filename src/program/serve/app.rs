@@ -10,7 +10,10 @@ use serde::Serialize;
 use tokio::sync::Semaphore;
 
 use super::{expiring::Expiring, held::Held, shutdown::Shutdown, work::ClientWork};
-use crate::{FencingToken, LeaderElector, LockService, StreamName, lock::Moment, support::mutex::lock};
+use crate::{
+    FencingToken, LeaderElector, LockService, StreamName, election::Permissions, lock::Moment,
+    support::mutex::lock,
+};
 
 /// How many clients may lead or wait at the same time.
 const MAX_CLIENTS: usize = 1000;
@@ -37,6 +40,8 @@ pub(super) struct App {
     pub(super) elector: LeaderElector,
     /// The elector for services that begin during a shutdown. `elector` has left placement by then, and would miss a pause or a transfer.
     pub(super) late_elector: LeaderElector,
+    /// The check of `--label-leader`, for which services wait.
+    pub(super) may_label: Permissions,
     pub(super) held: Held,
     pub(super) sessions: Mutex<Sessions>,
     /// Whether all clients run on this machine.
@@ -48,12 +53,13 @@ pub(super) struct App {
 }
 
 impl App {
-    pub(super) fn new(locks: Arc<dyn LockService>, is_local: bool) -> Self {
+    pub(super) fn new(locks: Arc<dyn LockService>, is_local: bool, may_label: Permissions) -> Self {
         // The clients work in other containers, which a crash of this one does not end.
         let elector = LeaderElector::new(locks.clone()).crash_takeover(false);
         Self {
             elector: elector.clone().with_placement(),
             late_elector: elector.with_placement(),
+            may_label,
             held: Held::new(locks.clone()),
             locks,
             sessions: Mutex::default(),

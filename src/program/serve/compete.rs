@@ -1,6 +1,6 @@
 //! Waits for the lock on behalf of a client of `lead`: without a limit, for a limited time, or not at all.
 
-use std::{sync::Arc, time::Duration};
+use std::{pin::pin, sync::Arc, time::Duration};
 
 use tokio::{
     select,
@@ -28,6 +28,16 @@ impl App {
         options: Options,
         sender: &watch::Sender<Line>,
     ) -> Result<Leadership, Problem> {
+        let began = Instant::now();
+        let last_error = Arc::<LastError>::default();
+        let mut keepalives = pin!(self.send_keepalives(options, sender, &last_error));
+        if options.kind == Kind::Service {
+            select! {
+                biased;
+                () = &mut keepalives => return Err(Problem::stopping()),
+                may_label = self.may_label.wait(options.wait) => may_label?,
+            }
+        }
         let (elector, kind) = match options.kind {
             Kind::Service if self.shutdown.has_begun() => (&self.late_elector, CallKind::LeadLast),
             Kind::Service => (&self.elector, CallKind::Lead),
@@ -37,17 +47,15 @@ impl App {
         if let Some(watchdog) = options.watchdog {
             elector = elector.watchdog(watchdog)?;
         }
-        let last_error = Arc::<LastError>::default();
         let mut call = Call::default();
         if let Some(wait) = options.wait {
             // Retry only briefly while the store does not answer. If a job got its lock much later, the minimum hold of another
             // replica's run could be over, and the job would repeat that run.
             let store_timeout =
                 (options.ttl.as_duration() / 3).clamp(Duration::from_secs(5), Duration::from_secs(30));
-            let began = Instant::now();
             select! {
                 biased;
-                () = self.send_keepalives(options, sender, &last_error) => return Err(Problem::stopping()),
+                () = &mut keepalives => return Err(Problem::stopping()),
                 _ = timeout(store_timeout / 2, self.wait_for_own_releases(stream)) => {}
             }
             call = Call::limited(
@@ -60,9 +68,7 @@ impl App {
         call.kind = if yields { CallKind::FiniteLast } else { kind };
         call.reports = options.has_reports();
         call.last_error = Some(Arc::clone(&last_error));
-        let answer = elector
-            .lead_unless(stream, call, self.send_keepalives(options, sender, &last_error))
-            .await;
+        let answer = elector.lead_unless(stream, call, keepalives).await;
         if options.wait.is_some() {
             log_skip(stream, answer.as_ref());
         }
@@ -79,7 +85,8 @@ impl App {
                 () = sender.closed() => return,
                 () = self.shutdown.admission_closed(options.kind) => return,
                 () = sleep(options.keepalive_interval()) => {
-                    let detail = last_error.get().map(|error| error.to_string());
+                    let denial = self.may_label.denial().filter(|_| options.kind == Kind::Service);
+                    let detail = last_error.get().or(denial).map(|error| error.to_string());
                     sender.send_replace(Line::Waiting { detail });
                 }
             }

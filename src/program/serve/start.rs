@@ -59,12 +59,15 @@ async fn serve(args: Args) -> Result<(), Box<dyn Error>> {
     } else {
         None
     };
-    let app = Arc::new(App::new(args.store.connect().await?, args.listen.is_local()));
+    let locks = args.store.connect().await?;
+    let may_label = labeler.as_ref().map_or_default(Labeler::check_permissions);
+    let readiness = Readiness::start(&*locks, None, may_label.clone());
+    let app = Arc::new(App::new(locks, args.listen.is_local(), may_label));
     if args.spread {
         app.elector.spread(false);
     }
     let control = Control::new();
-    let routes = routes(&app, guard, Readiness::start(&*app.locks, None, labeler.as_ref()));
+    let routes = routes(&app, guard, readiness);
     let serving = args.listen.serve(routes.all, control.clone()).await?;
     // Open the probes' port after the clients' address, so that a sidecar's startup probe passes only when clients can connect.
     if let Some(address) = &args.metrics_bind_address {

@@ -19,6 +19,7 @@ use tower::ServiceExt;
 use super::{app::App, guard::Guard, routes::routes, work::Reports};
 use crate::{
     LeaderElector, LockService,
+    election::Permissions,
     election::simulation::{Fault, Outage, Store, assert_took, secs, seeded_locks},
     lock::{Backend, InMemoryLockService, Operation},
     program::readiness::Readiness,
@@ -39,7 +40,7 @@ impl Server {
     }
 
     fn for_clients(locks: impl LockService + 'static, are_local: bool) -> Self {
-        let app = Arc::new(App::new(Arc::new(locks), are_local));
+        let app = Arc::new(App::new(Arc::new(locks), are_local, Permissions::default()));
         let routes = routes(&app, Guard::new(None).unwrap(), Readiness::default()).all;
         Self { app, routes }
     }

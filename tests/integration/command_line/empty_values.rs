@@ -39,6 +39,7 @@ async fn an_empty_store_is_refused_but_other_empty_variables_are_unset() {
 #[tokio::test]
 async fn a_pipe_is_not_taken_for_an_empty_file() {
     let place = Place::new("blank-pipe").await;
+    place.ns.create_pod(serde_json::json!({"name": "worker"})).await;
     // `--label-leader` needs the URL a second time.
     let mut run = place.ns.command(&[
         "run",
@@ -48,6 +49,7 @@ async fn a_pipe_is_not_taken_for_an_empty_file() {
         "--",
         "true",
     ]);
+    run.env("POD_NAMESPACE", place.ns.name());
     let mut run = Process::start(run.env("POD_NAME", "worker").stdin(Stdio::piped()));
     run.write("kubernetes\n");
     run.close_stdin();
