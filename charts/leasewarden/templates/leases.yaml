@@ -1,6 +1,6 @@
 {{- include "leasewarden.normalize" . -}}
 {{- /* Free Leases for `worker.leases`. They are created by a hook, because Helm overwrites the label managed-by of all other
-objects, and the watches for locks select by it. A hook fails if its object exists, so look up the Lease first. The Leases are
+objects, and the watches of 0.1.6 select by it. A hook fails if its object exists, so look up the Lease first. The Leases are
 never deleted, because a program may hold them. The spec is empty, so that applying this again never touches a lock that is held. */}}
 {{- range .Values.worker.leases }}
 {{- $namespace := default $.Release.Namespace .namespace }}

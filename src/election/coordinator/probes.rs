@@ -66,7 +66,7 @@ impl LeaderElectionCoordinator {
     /// For a readiness probe: true until the coordinator is shut down. A standby is ready too. Otherwise a rolling update would
     /// wait forever.
     ///
-    /// On Kubernetes, the coordinator asks whether it may lead the first [`SingleLeader`](crate::DeploymentMode::SingleLeader) stream that you
+    /// With Leases, Redis or MongoDB, the coordinator asks whether it may lead the first [`SingleLeader`](crate::DeploymentMode::SingleLeader) stream that you
     /// register, so do that before you serve probes. This is false until the answer, for at most 15 s. After a denial or a 401, it is false until you
     /// fix what the log names. So a rolling update stops before it has replaced the Pods that can lead. A later denial or outage changes nothing.
     pub fn is_ready(&self) -> bool {

@@ -21,7 +21,7 @@ use crate::{
     support::shell::option,
 };
 
-/// Replaces a store URL that has a secret in copied commands. `:?` makes the shell refuse an empty value, which would select Kubernetes.
+/// Replaces a store URL that has a secret in copied commands. `:?` makes the shell say what is missing.
 const SECRET_STORE: &str = "--store=\"${LEASEWARDEN_STORE:?set it to the URL of the store}\"";
 
 /// Returns only if it cannot start, or if the store refuses the first read.
@@ -80,7 +80,7 @@ fn cluster(args: &Args, scope: &str) -> (String, Vec<String>) {
         .kubeconfig
         .as_ref()
         .and_then(|file| std::path::absolute(file).ok());
-    let context = cluster.context.as_deref().filter(|name| !name.is_empty());
+    let context = cluster.context.as_deref();
     let title = [
         context.or(Some("Kubernetes")),
         Some(scope),

@@ -88,6 +88,10 @@ impl Backend for MongoLockService {
         Ok(self.last_token(stream).await?.is_some() || self.unreleased(stream).await?.is_some())
     }
 
+    fn can_check_permissions(&self) -> bool {
+        true
+    }
+
     async fn record_with_work(
         &self,
         stream: &StreamName,

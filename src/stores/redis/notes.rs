@@ -57,6 +57,10 @@ impl Backend for RedisLockService {
         self.has_trace(stream).await
     }
 
+    fn can_check_permissions(&self) -> bool {
+        true
+    }
+
     async fn record_with_work(
         &self,
         stream: &StreamName,
