@@ -182,7 +182,7 @@ fn each_container_of_the_manual_and_the_examples_has_requests() {
     for manifest in manifests
         .concat()
         .iter()
-        .filter(|text| text.contains("ontainers:"))
+        .filter(|text| text.to_lowercase().contains("containers:"))
     {
         let objects: Vec<Value> = serde_saphyr::from_multiple(manifest).unwrap();
         for container in objects.iter().flat_map(containers) {
