@@ -8,6 +8,9 @@ use serde_json::{Value, json};
 
 use crate::support::{APPLY, output, values_file};
 
+/// What metrics that need no login have in place of a failure's message.
+pub(crate) const HIDDEN_CAUSE: &str = "see `kubectl describe csleaders orders --namespace shop`";
+
 /// The lines of `/metrics` about one stream.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Scrape(pub(crate) Vec<String>);
@@ -17,6 +20,12 @@ impl Scrape {
         let start = format!("leasewarden_stream_{metric}{{");
         let line = self.0.iter().find(|line| line.starts_with(&start))?;
         line.rsplit_once(' ')?.1.parse().ok()
+    }
+
+    /// The metrics as with `--metrics-secure`. Our operator cannot have that option, because it must keep to its namespace.
+    pub(crate) fn with_cause(self, cause: &Value) -> Self {
+        let (hidden, shown) = (format!("{HIDDEN_CAUSE:?}"), cause.to_string());
+        Self(self.0.iter().map(|line| line.replace(&hidden, &shown)).collect())
     }
 
     pub(crate) fn is(&self, state: &str) -> bool {
@@ -79,7 +88,9 @@ impl Operator {
         let own = format!("{{namespace={namespace:?},name={stream:?},stream={stream:?}");
         let lines = page.body.lines().filter(|line| line.contains(&own));
         let renamed = r#"{namespace="shop",name="orders",stream="orders""#;
-        Scrape(lines.map(|line| line.replace(&own, renamed)).collect())
+        let cause = format!("see `kubectl describe csleaders {stream} --namespace {namespace}`");
+        let rename = |line: &str| line.replace(&own, renamed).replace(&cause, HIDDEN_CAUSE);
+        Scrape(lines.map(rename).collect())
     }
 
     /// Waits for metrics of a stream that fit.

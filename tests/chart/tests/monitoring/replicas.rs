@@ -4,7 +4,7 @@ use leasewarden_harness::{Process, Signal, output};
 use serde_json::json;
 
 use crate::{
-    operator::{Operator, Scrape},
+    operator::{HIDDEN_CAUSE, Operator, Scrape},
     replay::{Alert, FAILING, INTERVAL, Replay},
 };
 
@@ -38,7 +38,7 @@ async fn runs(
 #[tokio::test]
 async fn a_command_in_crash_loop_back_off_alerts_with_its_code_and_count() {
     let (operator, mut replay) = (Operator::start().await, Replay::default());
-    let alert = Alert::failing(10, "Failures in a row: 7. Cause: exit code 3");
+    let alert = Alert::failing(10, &format!("Failures in a row: 7. Cause: {HIDDEN_CAUSE}"));
     for (stream, ttl) in [("short", "--ttl=15s"), ("long", "--ttl=2m")] {
         let scrapes = runs(&operator, stream, &[ttl], 3, &[10, 20, 40, 80, 160, 300, 300]).await;
         replay.case(ttl, &scrapes, Some(&alert));
@@ -94,7 +94,7 @@ async fn a_failed_job_alerts_its_team_until_a_run_succeeds() {
     operator.declare("job", &labels).await.unwrap();
     let good = runs(&operator, "job", &[], 0, &[60]).await;
     let bad = runs(&operator, "job", &[], 3, &[240]).await;
-    let alert = Alert::failing(8, "Failures in a row: 1. Cause: exit code 3").labelled(&labels);
+    let alert = Alert::failing(8, &format!("Failures in a row: 1. Cause: {HIDDEN_CAUSE}")).labelled(&labels);
     replay.case("the last run failed", &[&*good, &bad].concat(), Some(&alert));
 
     let mut scrapes = [good, bad].concat();

@@ -10,7 +10,7 @@ use leasewarden_harness::eventually;
 use serde_json::{Value, json};
 
 use crate::{
-    operator::{Operator, Scrape},
+    operator::{HIDDEN_CAUSE, Operator, Scrape},
     replay::{Alert, INTERVAL, Replay},
 };
 
@@ -107,6 +107,9 @@ impl Stories {
     async fn scrape(&mut self, lock: Lock) -> Scrape {
         if !self.scraped.contains_key(&lock) {
             let scrape = self.record(&format!("stream-{}", self.scraped.len()), lock).await;
+            let work: Value = serde_json::from_str(lock.1).unwrap_or_default();
+            let cause = work.get("problem").or(work.get("failure"));
+            let scrape = scrape.with_cause(cause.unwrap_or(&HIDDEN_CAUSE.into()));
             self.scraped.insert(lock, scrape);
         }
         self.scraped[&lock].clone()
