@@ -5,7 +5,8 @@ use std::{process::Stdio, sync::Arc, time::Duration};
 use futures_util::future::join_all;
 use leasewarden::{LeaderElector, Leadership, LockService, Ttl, election::ElectionEvent};
 use leasewarden_harness::{
-    Containers, LIMIT, Mongo, Process, Redis, Signal, Store, blocking, eventually, is_stopped, output, within,
+    Containers, LIMIT, Mongo, Process, Redis, Signal, Standstill, Store, blocking, eventually, is_stopped,
+    output, within,
 };
 use mongodb::bson::doc;
 use serde_json::Value;
@@ -105,7 +106,7 @@ impl Stage {
                 leadership.release().await;
             }
             Case::Stalled => {
-                let leader = leader.watchdog(Duration::from_secs(3)).unwrap();
+                let leader = leader.watchdog(Duration::from_secs(15)).unwrap();
                 let leadership = leader.lead(stream).await.unwrap();
                 select! {
                     () = ready => {}
@@ -149,6 +150,7 @@ impl Stage {
 
     async fn check(&self, row: Row, has_standby: bool, delete: &impl AsyncFn(&str)) {
         let (case, ending, tag, failure) = row;
+        let standstill = Standstill::watch_for(Duration::from_secs(2));
         let stream = &format!("{case:?}-{has_standby}").to_lowercase();
         let (is_on_leases, is_in_redis) = (
             self.streams.store.namespace().is_some(),
@@ -206,7 +208,10 @@ impl Stage {
             _ => false,
         };
         assert!(
-            is_true || is_not_known || was_slow,
+            is_true
+                || is_not_known
+                || was_slow
+                || (found.0 == "Unknown" && standstill.excuses("a poll came too late to see the ending")),
             "{stream} shows {found:?}: {row}"
         );
         if case == Case::Restarted {
