@@ -133,8 +133,8 @@ impl Store {
         }
     }
 
-    /// Completes when the store refuses the URL that was read from `@FILE`, and that file has another one by now, as after the rotation of
-    /// a password. The process should then exit, so that it is restarted. The check reads the lock of `stream`.
+    /// Completes when the URL that was read from `@FILE` fails, and that file has another one by now, as after the rotation of a
+    /// password. The process should then exit, so that it is restarted. The check reads the lock of `stream`.
     #[cfg(unix)]
     pub(crate) async fn outdated(&self, locks: &dyn LockService, stream: &StreamName) -> crate::LockError {
         use crate::LockError::ActionRequired;
@@ -149,10 +149,10 @@ impl Store {
             let read = move || path.is_file().then(|| read_url(&given, "").ok()).flatten();
             if let Ok(Some(url)) = tokio::task::spawn_blocking(read).await
                 && url != *used
-                && let Err(ActionRequired(refusal)) = locks.record(stream).await
+                && let Err(error) = locks.record(stream).await
             {
                 return ActionRequired(format!(
-                    "the store refuses the old URL, and {file} has a new one. Start this process again to use it. The refusal was: {refusal}"
+                    "the old URL of the store fails, and {file} has a new one. Start this process again to use it. The error was: {error}"
                 ));
             }
         }
@@ -262,6 +262,9 @@ pub(super) fn read_url(given: &str, what: &str) -> Result<String, Box<dyn Error>
         return Ok(trim(given));
     };
     match fs::read_to_string(file).map(|text| trim(&text)) {
+        Ok(url) if url.contains('\n') => Err(usage(format!(
+            "cannot read {what} from {file}: the file has several lines. Write only the URL into it"
+        ))),
         Ok(url) if url.is_empty() => Err(usage(format!(
             "cannot read {what} from {file}: the file is empty. Write the URL into it, or name another file after the @"
         ))),

@@ -9,7 +9,7 @@ use super::*;
 const RUN: [&str; 5] = ["run", "orders", "--", "echo", "ran"];
 
 #[tokio::test]
-async fn a_blank_file_takes_no_lock_in_kubernetes() {
+async fn a_file_without_exactly_one_url_takes_no_lock() {
     let place = Place::new("blank-file").await;
     let file = place.ns.folder().join("url");
     for text in ["", "\n", " \t\r\n", "\u{feff}\r\n"] {
@@ -19,6 +19,10 @@ async fn a_blank_file_takes_no_lock_in_kubernetes() {
         assert_eq!(printed.stdout, "", "{text:?}");
         printed.assert(64, "the file is empty");
     }
+    std::fs::write(&file, "local:a.db\nlocal:b.db\n").unwrap();
+    let mut run = place.ns.command(&RUN);
+    let printed = output(run.env("LEASEWARDEN_STORE", format!("@{}", file.display()))).await;
+    printed.assert(64, "the file has several lines");
 }
 
 #[tokio::test]
