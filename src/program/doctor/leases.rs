@@ -9,7 +9,7 @@ use kube::{ResourceExt, api::ListParams};
 use super::{crash_takeover, pauses, timing::long_hold, unknown, work};
 use crate::{
     StreamName,
-    lease::protocol::wire::LABEL_SELECTOR,
+    lease::protocol::wire::{Component, LABEL_SELECTOR},
     lock::{Phase, explain_pause},
     program::{
         admin::Finding::{self, Hint},
@@ -70,6 +70,7 @@ pub(super) async fn check(
     leases
         .iter()
         .filter_map(|lease| stuck(lease, now))
+        .chain(leases.iter().filter_map(unlisted))
         .chain(
             rows.iter()
                 .filter_map(|row| work::check(row, only.is_some(), now)),
@@ -98,6 +99,17 @@ fn rows(streams: &LeaseReader, leases: &[ObservedLease]) -> Vec<ObservedStream> 
     let now = streams.now();
     let row = |lease: &ObservedLease| streams.stream(Arc::new(lease.clone()), now);
     leases.iter().filter_map(row).collect()
+}
+
+/// Such a Lease works as a lock, so nothing else shows why its stream is missing from the lists.
+fn unlisted(lease: &ObservedLease) -> Option<Finding> {
+    (lease.component == Component::Foreign && lease.foreign.is_none()).then(|| {
+        Hint(format!(
+            "the Lease {} has its own label app.kubernetes.io/component, so lists and the operator omit its stream. Remove that label \
+             from your chart",
+            lease.name_any()
+        ))
+    })
 }
 
 fn stuck(lease: &ObservedLease, now: Timestamp) -> Option<Finding> {

@@ -93,6 +93,8 @@ async fn the_operator_promises_no_pause_or_crash_takeover_for_a_lease_that_it_do
         assert!(message.contains("Remove its label"), "{message}");
     }
     stage.operator().says("spec.paused is not followed").await;
+    let doctor = output(&mut stage.ns.command(&["doctor", "orders"])).await;
+    assert!(doctor.stdout.contains("has its own label"), "{doctor}");
     assert_eq!(stage.ns.lease("free").await["spec"], json!({}));
 
     stage.helm_applies("free", &json!({})).await;
