@@ -30,6 +30,8 @@ pub(crate) struct Call {
     pub(super) store_timeout: Duration,
     /// Whether requests tell the store how the work is doing. Some clients of `serve` never report an outcome.
     pub(crate) reports: bool,
+    /// Whether the work runs in a client of `serve`, which nobody can stop after a loss.
+    pub(crate) is_for_client: bool,
     /// Records failed acquisitions, so that the caller can show them during a wait, or keep them across calls.
     pub(crate) last_error: Option<Arc<LastError>>,
 }
@@ -42,6 +44,7 @@ impl Default for Call {
             wait: Duration::MAX,
             store_timeout: Duration::MAX,
             reports: true,
+            is_for_client: false,
             last_error: None,
         }
     }

@@ -51,6 +51,9 @@ pub struct LockRequest<'a> {
     pub(crate) replaces: Option<FencingToken>,
     /// Whether the caller waits for the lock without a limit, as a service does. A busy store may hold back only such an acquisition.
     pub(crate) may_wait: bool,
+    /// Whether the work may go on after this release, because it runs in a client that has lost the lock. If the store has lost that lock,
+    /// the standbys must go on waiting.
+    pub(crate) work_may_run: bool,
 }
 
 impl<'a> LockRequest<'a> {
@@ -66,6 +69,7 @@ impl<'a> LockRequest<'a> {
             report: None,
             replaces: None,
             may_wait: false,
+            work_may_run: false,
         }
     }
 }

@@ -39,6 +39,21 @@ pub(crate) fn time(millis: i64) -> Option<SystemTime> {
     SystemTime::UNIX_EPOCH.checked_add(Duration::from_millis(u64::try_from(millis).ok()?))
 }
 
+/// The error of a failed check for readiness. Anybody may ask a probe for its text, so only the log gets the store's address and reply.
+#[cfg(any(feature = "mongodb", feature = "redis"))]
+fn for_probe(error: crate::LockError) -> crate::LockError {
+    use crate::{
+        LockError::ActionRequired,
+        support::{log::emit, telemetry::LOCK},
+    };
+
+    let ActionRequired(refusal) = error else {
+        return error;
+    };
+    emit(move || tracing::warn!(target: LOCK, "{refusal}"));
+    ActionRequired("the store refuses a test write. The log has its reply".to_owned())
+}
+
 /// A time in the unit that the stores keep: microseconds since the origin of this process's clock.
 fn micros(moment: Moment) -> i64 {
     i64::try_from(moment.since_origin().as_micros()).unwrap_or(i64::MAX)

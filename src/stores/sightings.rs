@@ -3,12 +3,12 @@
 //!
 //! A release leaves its token behind, and an expiry leaves the last write. So a store that shows less than we have seen has lost data.
 
-use std::{collections::HashMap, sync::Mutex, time::Duration};
+use std::{collections::HashMap, mem, sync::Mutex, time::Duration};
 
 use super::StoredLock;
 use crate::{
     lock::{Clock, LockError, LockRequest, LockState, Moment, Phase, SystemClock},
-    support::mutex::lock,
+    support::{log::emit, mutex::lock, telemetry::LOCK},
 };
 
 /// The fields `sent` and `validUntil` of a lock: the grant of its last write, in microseconds on the holder's clock.
@@ -20,6 +20,9 @@ struct Sighting {
     version: (i64, i64),
     /// A whole TTL after the sighting, because the leader may have renewed its lock just after it.
     until: Moment,
+    /// Whether the store has shown less than this sighting since.
+    is_lost: bool,
+    is_logged: bool,
 }
 
 /// The last sighting for each stream name.
@@ -33,7 +36,7 @@ impl Sightings {
         let version = state.token.map(|token| (token.get(), sent));
         let phase = Phase::of(&state.holder, stored.work.as_ref(), None);
         match version {
-            Some(version) if state.expired => self.forget_if(stream, |seen| seen.version <= version),
+            Some(version) if state.expired => self.forget_unless_lost(stream, version),
             Some(version) if matches!(phase, Phase::Working { .. }) => {
                 // No store keeps the TTL, but a grant lasts for 19/21 of it.
                 let share = Duration::from_micros(valid_until.saturating_sub(sent).try_into().unwrap_or(0));
@@ -46,6 +49,8 @@ impl Sightings {
                     leader: state.clone(),
                     version,
                     until: now + share / 19 * 21,
+                    is_lost: false,
+                    is_logged: false,
                 };
                 sightings.insert(stream.to_owned(), sighting);
             }
@@ -56,7 +61,14 @@ impl Sightings {
 
     /// Learns that the stream has no lock, and which token the store gave out last. That is 0 if it knows of none.
     pub(super) fn see_free(&self, stream: &str, last_token: i64) {
-        self.forget_if(stream, |seen| seen.version.0 <= last_token);
+        self.forget_unless_lost(stream, (last_token, i64::MAX));
+    }
+
+    /// Learns of a release by this process.
+    pub(super) fn see_own_release(&self, request: &LockRequest<'_>) {
+        if !request.work_may_run {
+            self.see_release(request.stream.as_str(), request.instance.as_str());
+        }
     }
 
     /// Learns that `instance` has stopped its work.
@@ -68,36 +80,42 @@ impl Sightings {
         self.forget_if(stream, |_| true);
     }
 
-    fn forget_if(&self, stream: &str, is_over: impl FnOnce(&Sighting) -> bool) {
+    fn forget_unless_lost(&self, stream: &str, stored_version: (i64, i64)) {
+        self.forget_if(stream, |seen| {
+            seen.is_lost = stored_version < seen.version;
+            !seen.is_lost
+        });
+    }
+
+    fn forget_if(&self, stream: &str, is_over: impl FnOnce(&mut Sighting) -> bool) {
         let mut sightings = lock(&self.0);
-        if sightings.get(stream).is_some_and(is_over) {
+        if sightings.get_mut(stream).is_some_and(is_over) {
             sightings.remove(stream);
         }
     }
 
-    /// Refuses an acquisition while another leader may still work. If there was one, this first awaits `look`, which must read the
-    /// lock and tell us what it sees.
-    pub(super) async fn admit<T>(
-        &self,
-        request: &LockRequest<'_>,
-        look: impl Future<Output = Result<T, LockError>>,
-    ) -> Result<(), LockError> {
-        if self.other_leader(request).is_some() {
-            look.await?;
+    /// Refuses an acquisition while the last sighting shows another leader. Before you pass that on, read the lock, and check again.
+    pub(super) fn check(&self, request: &LockRequest<'_>) -> Result<(), LockError> {
+        let (now, mut sightings) = (SystemClock.now(), lock(&self.0));
+        let Some(seen) = sightings
+            .get_mut(request.stream.as_str())
+            .filter(|seen| seen.leader.holder != request.instance.as_str() && now < seen.until)
+        else {
+            return Ok(());
+        };
+        if seen.is_lost && !mem::replace(&mut seen.is_logged, true) {
+            let (stream, left) = (request.stream.clone(), seen.until.since(now));
+            emit(move || {
+                tracing::warn!(
+                    target: LOCK, %stream,
+                    "the store has lost the lock of {stream}, whose leader may still work. This process waits for up to {left:.0?}"
+                );
+            });
         }
-        self.other_leader(request).map_or(Ok(()), |leader| {
-            Err(LockError::Held {
-                holder: leader.holder,
-                acquired_at: leader.acquired_at,
-                expires_at: leader.expires_at,
-            })
+        Err(LockError::Held {
+            holder: seen.leader.holder.clone(),
+            acquired_at: seen.leader.acquired_at,
+            expires_at: seen.leader.expires_at,
         })
-    }
-
-    fn other_leader(&self, request: &LockRequest<'_>) -> Option<LockState> {
-        let sightings = lock(&self.0);
-        let seen = sightings.get(request.stream.as_str())?;
-        let is_other = seen.leader.holder != request.instance.as_str();
-        (is_other && SystemClock.now() < seen.until).then(|| seen.leader.clone())
     }
 }

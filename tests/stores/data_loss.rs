@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use leasewarden::{LeaderElector, LockError, LockService, StreamName, Ttl};
-use leasewarden_harness::{Store, output};
-use mongodb::Client;
+use leasewarden_harness::{Process, Store, http::Request, output};
+use mongodb::{Client, bson::doc};
 
 use crate::{Mongo, Redis, call, eventually, hour, instance, orders};
 
@@ -131,4 +131,54 @@ async fn a_standby_waits_for_a_leader_whose_last_renewal_redis_has_lost() {
     server.ask::<()>(&["DEBUG", "RELOAD", "NOSAVE"]).await;
     assert_eq!(call(async || locks.lock_state(&orders()).await).await, Ok(None));
     assert_eq!(holder(&*standby, "orders").await.as_deref(), Some("a"));
+}
+
+#[tokio::test]
+async fn mongodb_has_lost_nothing_if_the_token_of_a_long_leadership_has_expired() {
+    let mongo = Mongo::start().await;
+    let store = Store::at(&mongo.url, ());
+    let (locks, standby, a) = (store.locks(), store.locks(), instance("a"));
+    call(async || locks.try_acquire(&orders(), &a, hour()).await)
+        .await
+        .unwrap();
+    let a_week_ago = doc! { "$inc": { "leasewarden.token": -7 * 86_400_000_i64 } };
+    let (records, tokens) = (
+        mongo.collection("_fw_locks").await,
+        mongo.collection("_leasewarden_tokens").await,
+    );
+    records.update_one(doc! {}, a_week_ago).await.unwrap();
+    tokens.delete_many(doc! {}).await.unwrap();
+    assert_eq!(holder(&*standby, "orders").await.as_deref(), Some("a"));
+    call(async || locks.release(&orders(), &a).await).await.unwrap();
+    assert_eq!(holder(&*standby, "orders").await, None);
+}
+
+mod long {
+    use super::*;
+
+    /// `serve` learns of the loss, and gives the lock back. Its client may be in a long step.
+    #[tokio::test]
+    async fn in_redis_a_standby_waits_for_a_client_whose_server_has_noticed_the_loss() {
+        let server = Redis::start("").await;
+        let store = Store::at(&server.url(), ());
+        let serve =
+            Process::start(&mut store.command(&["serve", "--listen=127.0.0.1:0", "--log-format=json"]));
+        let url = format!("http://{}/v1/streams/orders/lead", serve.address().await);
+        let lead = Request::new("POST", &url).header("content-type", "application/json");
+        let _client = lead.body(r#"{"ttl_ms": 45000}"#).open().await.unwrap();
+        serve.logs("this process leads").await;
+        let standby = store.locks();
+        let leader = holder(&*standby, "orders").await.unwrap();
+        server.ask::<()>(&["FLUSHDB"]).await;
+        eventually("serve has released the lock", async || {
+            server
+                .ask::<bool>(&["HEXISTS", "{fw:lock:orders}:token", "caller"])
+                .await
+        })
+        .await;
+        // A message about the release would arrive before the reply to the first of these.
+        for _ in 0..2 {
+            assert_eq!(holder(&*standby, "orders").await.as_ref(), Some(&leader));
+        }
+    }
 }

@@ -22,6 +22,8 @@ mod pause;
 mod placement;
 #[cfg(feature = "cli")]
 mod program;
+#[cfg(all(feature = "cli", target_os = "linux"))]
+mod readiness;
 #[cfg(feature = "redis")]
 mod redis;
 #[cfg(all(feature = "cli", target_os = "linux"))]

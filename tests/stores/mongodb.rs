@@ -1,6 +1,6 @@
 //! Locks in MongoDB. These tests use the server of `LEASEWARDEN_TEST_MONGODB`, or start `mongod`.
 
-use std::time::Duration;
+use std::{cell::Cell, time::Duration};
 
 use futures_util::{
     FutureExt,
@@ -204,11 +204,24 @@ async fn many_calls_at_once_succeed_on_a_slow_server_and_do_not_prolong_an_outag
     }
     assert!(last.unwrap().valid_until > first.unwrap().valid_until + Duration::from_millis(300));
 
+    // Standbys that know the leader only read, and a renewal overtakes those reads too.
+    mongo.members[0]
+        .run_command(delay("aggregate", 100))
+        .await
+        .unwrap();
+    let refused = Cell::new(0);
+    let reads = (0..20).map(|_| acquire("orders").map(|_| refused.update(|count| count + 1)));
+    let renew = async {
+        locks.renew(&orders(), &leader, ttl).await.unwrap();
+        refused.get()
+    };
+    let (_, overtaken_by) = tokio::join!(biased; join_all(reads), renew);
+    assert!(overtaken_by < 15, "{overtaken_by}");
+
     // One after the other, they would need five minutes.
     // The server must still be silent if a stall delays their timeout of 5 s.
     slow_down(9000).await;
     let renew = async || locks.renew(&orders(), &leader, ttl).await;
-    // Standbys that know the leader would only read.
     let calls = join(standbys("unknown"), join_all((0..300).map(|_| renew())));
     let (acquisitions, renewals) = timeout(LIMIT, calls).await.unwrap();
     for answer in acquisitions.into_iter().chain(renewals) {

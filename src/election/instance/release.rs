@@ -4,7 +4,7 @@ use tokio::time::{Instant, sleep};
 
 use super::Instance;
 use crate::{
-    lock::{Denial, LockError, Operation, WorkReport, send},
+    lock::{Denial, LockError, LockRequest, Operation, WorkReport, send},
     support::{log::emit, telemetry::ELECTION},
 };
 
@@ -17,10 +17,11 @@ impl Instance {
         let mut was_refused = None;
         for failures in 1.. {
             let began = Instant::now();
-            let call = send(
-                &*self.settings.locks,
-                self.request(Operation::Release, report.clone()),
-            );
+            let request = LockRequest {
+                work_may_run: self.call.is_for_client && !is_held,
+                ..self.request(Operation::Release, report.clone())
+            };
+            let call = send(&*self.settings.locks, request);
             let (error, denial) = tokio::select! {
                 biased;
                 (answer, denial) = Denial::during(call) => (answer.err(), denial),

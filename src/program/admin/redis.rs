@@ -34,9 +34,6 @@ const PAGE: usize = 100;
 const READ_FREE_AGAIN: Duration = Duration::from_secs(10);
 
 static RIGHTS: Script = Script::new(include_str!("rights.lua"));
-/// A write that leaves nothing behind, and changes no field of a lock.
-static WRITE: Script =
-    Script::new("redis.call('HSET', KEYS[2], 'doctor', '') redis.call('HDEL', KEYS[2], 'doctor')");
 
 pub(crate) struct RedisAdmin {
     locks: RedisLockService,
@@ -102,7 +99,13 @@ impl Admin for RedisAdmin {
             .and_then(|at| at.duration_since(SystemTime::UNIX_EPOCH).ok());
         let expiry = expiry.unwrap_or_default().as_millis().to_string();
         self.locks
-            .run("release", stream, &seen.holder, SystemClock.now(), ("", expiry))
+            .run(
+                "release",
+                stream,
+                &seen.holder,
+                SystemClock.now(),
+                ("", false, expiry),
+            )
             .await
     }
 
@@ -226,7 +229,7 @@ impl RedisAdmin {
     async fn try_write(&self, master: &Address) -> Option<Finding> {
         let mut keys = (0..10_000).map(|number| format!("{}doctor-{number}", self.locks.prefix));
         let key = keys.find(|key| self.locks.link.master_of(key).as_ref() == Some(master))?;
-        Some(Finding::of_write(master, self.locks.eval(&WRITE, &key, "").await))
+        Some(Finding::of_write(master, self.locks.try_write(&key).await))
     }
 
     async fn check_rights(&self) -> Vec<Finding> {

@@ -150,7 +150,7 @@ pub(crate) struct Args {
     pub(crate) crash_takeover: Option<bool>,
 
     /// Serve /metrics, /healthz and /readyz at this address, such as :8081. By default, they are not served. A standby is ready too,
-    /// unless it has lacked a permission since its start.
+    /// unless the store has refused it since its start.
     #[arg(long, env = "LEASEWARDEN_METRICS_BIND_ADDRESS", value_name = "ADDRESS")]
     pub(crate) metrics_bind_address: Option<Address>,
 

@@ -67,6 +67,7 @@ impl App {
             self.shutdown.has_begun() && options.kind == Kind::Job && options.min_hold >= YIELDING_HOLD;
         call.kind = if yields { CallKind::FiniteLast } else { kind };
         call.reports = options.has_reports();
+        call.is_for_client = true;
         call.last_error = Some(Arc::clone(&last_error));
         let answer = elector.lead_unless(stream, call, keepalives).await;
         if options.wait.is_some() {

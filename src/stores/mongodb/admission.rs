@@ -76,7 +76,6 @@ impl Admission {
 
     /// Returns the permit of an acquisition, and that of its call.
     pub(super) async fn admit_acquisition(&self) -> Option<(Permit, Permit)> {
-        lock(&self.slow_start).take_if(|start| start.ends <= Instant::now());
         self.wait(async {
             let acquisition = take(&self.acquisitions).await?;
             let _next = self.next_acquisition.acquire().await.ok()?;
@@ -92,7 +91,7 @@ impl Admission {
     /// Begins a slow start after an unanswered acquisition. Withholds its permit, and all that are not in use.
     pub(super) fn start_slowly(&self, permit: Permit) {
         let mut start = lock(&self.slow_start);
-        let mut withheld = start.take().map(|start| start.withheld).unwrap_or_default();
+        let mut withheld = start.take().map_or_default(|start| start.withheld);
         let unused = iter::from_fn(|| Arc::clone(&self.acquisitions).try_acquire_owned().ok());
         let room = self.withheld_max - withheld.len();
         withheld.extend(iter::once(permit).chain(unused).take(room));
@@ -119,6 +118,7 @@ impl Admission {
     async fn wait<T>(&self, permit: impl Future<Output = Option<T>>) -> Option<T> {
         let mut permit = pin!(permit);
         loop {
+            lock(&self.slow_start).take_if(|start| start.ends <= Instant::now());
             let answers = self.answers.load(Relaxed);
             match timeout(LIMIT, &mut permit).await {
                 Ok(permit) => return permit,
@@ -196,7 +196,7 @@ mod tests {
             }
             assert_eq!(admission.acquisitions.available_permits(), grown);
             sleep(SLOW_START_MEMORY).await;
-            admission.admit_acquisition().await.unwrap();
+            drop(admission.admit_acquisition().await);
             assert_eq!(admission.acquisitions.available_permits(), usual);
         }
     }

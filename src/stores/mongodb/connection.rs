@@ -2,7 +2,7 @@
 
 use std::{
     sync::{Arc, Once},
-    time::Duration,
+    time::{Duration, SystemTime},
 };
 
 use futures_util::StreamExt;
@@ -31,6 +31,7 @@ use super::{
 };
 use crate::{
     LockError,
+    stores::millis,
     support::{log::emit, runtime::runtime, telemetry::LOCK},
 };
 
@@ -206,6 +207,19 @@ impl Store {
             database,
             locks,
         })
+    }
+
+    /// The highest fencing token that the stream may have had, unless the server has lost data.
+    pub(super) async fn last_token(&self, stream: &str) -> Result<i64, Error> {
+        let Some(token) = self.tokens.find_one(doc! { "_id": stream }).await? else {
+            // The token may have expired during a long leadership. Tokens are times, and we allow a day for a wrong clock.
+            let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+            return Ok(millis(
+                (now + Duration::from_hours(24)).saturating_sub(TOKEN_RETENTION),
+            ));
+        };
+        // A token that somebody has set in the shell is no integer.
+        Ok(token.get_i64("token").unwrap_or(i64::MAX))
     }
 
     /// Creates a fencing token that is higher than all earlier ones of the stream, and returns its document.

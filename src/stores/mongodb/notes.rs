@@ -10,7 +10,7 @@ use mongodb::bson::{Document, doc};
 use super::{connection::update, service::MongoLockService};
 use crate::{
     lock::{Backend, LockError, LockService, LockState, NOTE_LIFE, StoredNote, StreamName, WorkRecord},
-    stores::{StoredLock, millis},
+    stores::{StoredLock, for_probe, millis},
 };
 
 /// The age of a note in milliseconds. It is an absolute value, because after a failover the clock may be behind the last primary's.
@@ -85,11 +85,23 @@ impl Backend for MongoLockService {
     }
 
     async fn has_stream(&self, stream: &StreamName) -> Result<bool, LockError> {
-        Ok(self.last_token(stream).await?.is_some() || self.unreleased(stream).await?.is_some())
+        let token = self
+            .connection
+            .call(|store| store.tokens.find_one(doc! { "_id": stream.as_str() }));
+        Ok(token.await?.is_some() || self.unreleased(stream).await?.is_some())
     }
 
     fn can_check_permissions(&self) -> bool {
         true
+    }
+
+    /// Tries an update that matches no lock, because no name is empty.
+    async fn check_permissions(&self, _: Option<&StreamName>) -> Result<(), LockError> {
+        let (none, change) = (doc! { "_id": "" }, doc! { "$unset": "test" });
+        let write = self
+            .connection
+            .call(|store| update(&store.locks, none, change, false));
+        write.await.map(drop).map_err(for_probe)
     }
 
     async fn record_with_work(

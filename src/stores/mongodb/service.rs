@@ -89,21 +89,26 @@ impl MongoLockService {
 
     /// Reads the lock, even if it has expired.
     pub(crate) async fn unreleased(&self, stream: &StreamName) -> Result<Option<StoredLock>, LockError> {
-        let read = [doc! { "$match": { "_id": stream.as_str() } }, mark_expired()];
-        let lock = self
-            .connection
-            .call(|store| async { store.locks.aggregate(read).await?.try_next().await });
-        let lock = lock
-            .await?
-            .inspect(|lock| self.connection.standbys.see(stream.as_str(), lock));
+        let lock = self.connection.call(|store| self.read(store, stream)).await?;
         Ok(lock.as_ref().map(work::stored))
     }
 
-    /// The last fencing token of the stream. One that somebody has set in the shell is no integer, and counts as the highest.
-    pub(super) async fn last_token(&self, stream: &StreamName) -> Result<Option<i64>, LockError> {
-        let read = doc! { "_id": stream.as_str() };
-        let token = self.connection.call(|store| store.tokens.find_one(read)).await?;
-        Ok(token.map(|token| token.get_i64("token").unwrap_or(i64::MAX)))
+    async fn read(&self, store: &Store, stream: &StreamName) -> Result<Option<Document>, Error> {
+        let read = [doc! { "$match": { "_id": stream.as_str() } }, mark_expired()];
+        let lock = store.locks.aggregate(read).await?.try_next().await?;
+        Ok(lock.inspect(|lock| self.connection.standbys.see(stream.as_str(), lock)))
+    }
+
+    /// Finds out what has become of the leader that this process has seen.
+    async fn look(&self, store: &Store, stream: &StreamName) -> Result<(), Error> {
+        if self.read(store, stream).await?.is_none() {
+            let last_token = store.last_token(stream.as_str()).await?;
+            self.connection
+                .standbys
+                .sightings
+                .see_free(stream.as_str(), last_token);
+        }
+        Ok(())
     }
 
     /// Releases the lock that matches the filter `lock`, on behalf of its holder. Returns whether there was one.
@@ -114,18 +119,23 @@ impl MongoLockService {
     }
 
     async fn acquire(&self, request: &LockRequest<'_>) -> Result<Grant, LockError> {
-        let (stream, sightings) = (request.stream, &self.connection.standbys.sightings);
-        let look = async {
-            if self.unreleased(stream).await?.is_none() {
-                sightings.see_free(stream.as_str(), self.last_token(stream).await?.unwrap_or(0));
-            }
-            Ok(())
-        };
-        sightings.admit(request, look).await?;
         if self.connection.admission.is_full() {
             log_wait(request.stream, "all connections to MongoDB are in use");
         }
-        let (acquisition_permit, permit) = self.connection.acquisition_permits().await?;
+        let mut permits = self.connection.acquisition_permits().await?;
+        let sightings = &self.connection.standbys.sightings;
+        if sightings.check(request).is_err() {
+            // Read with the permits of the acquisition, so that renewals overtake these reads too.
+            let (service, stream) = (self.clone(), request.stream.clone());
+            permits = detached(async move {
+                let look = |store| service.look(store, &stream);
+                service.connection.call_with(&permits.1, look).await?;
+                Ok(permits)
+            })
+            .await?;
+            sightings.check(request)?;
+        }
+        let (acquisition_permit, permit) = permits;
         // Create the claim only after the wait for permits, so that the wait does not shorten the grant.
         let (service, claim) = (self.clone(), self.claim(request));
         self.acquisitions.send_modify(|claims| claims.push(claim.clone()));
@@ -157,10 +167,7 @@ impl MongoLockService {
     async fn free(&self, request: &LockRequest<'_>) -> Result<(), LockError> {
         // Wait for our earlier acquisitions first. A release leaves no record that could refuse one that arrives after it.
         let (stream, instance, now) = (request.stream, request.instance, SystemClock.now());
-        self.connection
-            .standbys
-            .sightings
-            .see_release(stream.as_str(), instance.as_str());
+        self.connection.standbys.sightings.see_own_release(request);
         let is_earlier =
             |claim: &Claim| claim.stream == *stream && claim.instance == *instance && claim.grant.sent <= now;
         let mut acquisitions = self.acquisitions.subscribe();

@@ -76,7 +76,7 @@ local function announce_end()
 end
 
 if action == 'release' then
-    local seen_expiry = ARGV[6]
+    local work_may_run, seen_expiry = ARGV[6] == '1', ARGV[7]
     if seen_expiry and (record.instanceId ~= instance or (record.expiresAt or '0') ~= seen_expiry) then
         return 0
     end
@@ -84,7 +84,7 @@ if action == 'release' then
         redis.call('DEL', lock_key)
     end
     -- If Redis has lost the lock, the standbys still wait for its holder.
-    if record.instanceId == instance or not is_held then
+    if record.instanceId == instance or not (is_held or work_may_run) then
         announce_end()
     end
     if own.instanceId == instance then

@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use super::{script::Script, service::RedisLockService};
 use crate::{
     lock::{Backend, LockError, LockState, NOTE_LIFE, NOTE_MEMORY, StoredNote, StreamName, WorkRecord},
-    stores::{StoredLock, millis},
+    stores::{StoredLock, for_probe, millis},
 };
 
 static SCRIPT: Script = Script::new(include_str!("notes.lua"));
@@ -59,6 +59,24 @@ impl Backend for RedisLockService {
 
     fn can_check_permissions(&self) -> bool {
         true
+    }
+
+    async fn check_permissions(&self, stream: Option<&StreamName>) -> Result<(), LockError> {
+        let key = stream.map_or_else(|| self.prefix.clone(), |stream| self.key(stream));
+        match self.try_write(&key).await {
+            // The user may be limited to the keys of its own streams, which `serve` does not know yet.
+            Err(LockError::ActionRequired(text))
+                if stream.is_none() && text.contains("permissions to access") =>
+            {
+                Ok(())
+            }
+            // Later, a replica is an outage. At the start, it is more often the wrong address of a hosted server.
+            Err(LockError::Unknown(text)) if text.contains("read only replica") => {
+                Err(LockError::ActionRequired(text))
+            }
+            written => written,
+        }
+        .map_err(for_probe)
     }
 
     async fn record_with_work(

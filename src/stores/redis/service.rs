@@ -27,6 +27,8 @@ use crate::{
 const KEY_PREFIX: &str = "fw:";
 
 static SCRIPT: Script = Script::new(include_str!("lock.lua"));
+static TEST_WRITE: Script =
+    Script::new("redis.call('HSET', KEYS[2], 'test', '') redis.call('HDEL', KEYS[2], 'test')");
 
 /// Keeps locks in Redis or Valkey, version 6 or later, in the same records as FlowWarden. Cheap to clone.
 ///
@@ -151,6 +153,11 @@ impl RedisLockService {
         })
     }
 
+    /// Makes a write that leaves nothing behind, and changes no field of the lock with this key.
+    pub(crate) async fn try_write(&self, key: &str) -> Result<(), LockError> {
+        self.eval(&TEST_WRITE, key, "").await
+    }
+
     /// Reads the lock, even if it has expired or was released.
     pub(crate) async fn stored(&self, stream: &StreamName) -> Result<Option<StoredLock>, LockError> {
         let answer = self.run("read", stream, "", SystemClock.now(), "").await?;
@@ -188,9 +195,10 @@ impl RedisLockService {
     }
 
     async fn claim(&self, request: &LockRequest<'_>, entry: &str) -> Result<Grant, LockError> {
-        if request.operation == Operation::Acquire {
-            let look = self.stored(request.stream);
-            self.link.sightings.admit(request, look).await?;
+        let sightings = &self.link.sightings;
+        if request.operation == Operation::Acquire && sightings.check(request).is_err() {
+            self.stored(request.stream).await?;
+            sightings.check(request)?;
         }
         let (instance, ttl, sent) = (request.instance, request.ttl, SystemClock.now());
         let more = (
@@ -240,8 +248,8 @@ lock_service!(
                 return self.claim(&request, &entry).await.map(Some);
             }
             let (stream, instance) = (request.stream, request.instance.as_str());
-            self.link.sightings.see_release(stream.as_str(), instance);
-            self.run::<()>("release", stream, instance, SystemClock.now(), entry)
+            self.link.sightings.see_own_release(&request);
+            self.run::<()>("release", stream, instance, SystemClock.now(), (entry, request.work_may_run))
                 .await?;
             Ok(None)
         }
