@@ -14,7 +14,8 @@ use crate::{
 pub(crate) async fn answer_alike(stages: &[Stage; 2], line: &str) {
     // Each process knows the API server's time only to a second. So they may disagree about a lock that has just expired.
     eventually(line, async || {
-        let (released, today) = tokio::join!(stages[0].output(line), stages[1].output(line));
+        let (mut released, today) = tokio::join!(stages[0].output(line), stages[1].output(line));
+        released.stdout = with_one_label(&released.stdout);
         let [first, second] = [&released, &today].map(|output| {
             let answer = serde_json::from_str::<Value>(&output.stdout);
             json!({"code": output.code(), "answer": answer.unwrap_or_else(|_| json!(table(&output.stdout)))})
@@ -23,6 +24,17 @@ pub(crate) async fn answer_alike(stages: &[Stage; 2], line: &str) {
             .map_err(|error| format!("{error}\n{released}\n{today}"))
     })
     .await;
+}
+
+/// The release's advice for a Lease without labels, without the label that now belongs to whoever has set it.
+fn with_one_label(text: &str) -> String {
+    assert_announced("**If your own chart contains a Lease**");
+    text.replace("has no labels of", "lacks the label of")
+        .replace("adds them. To add them now", "adds it. To add it now")
+        .replace(
+            "unlabelled app.kubernetes.io/managed-by=leasewarden",
+            "unlabelled",
+        )
 }
 
 /// Waits until the view of the release's dashboard `fits`, and then until this version's is the same.
