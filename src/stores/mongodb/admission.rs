@@ -88,13 +88,13 @@ impl Admission {
         self.calls.available_permits() == 0 || self.acquisitions.available_permits() == 0
     }
 
-    /// Begins a slow start after an unanswered acquisition. Withholds its permit, and all that are not in use.
-    pub(super) fn start_slowly(&self, permit: Permit) {
+    /// Begins a slow start after an unanswered write. Withholds the `permit` of a failed acquisition, and all that are not in use.
+    pub(super) fn start_slowly(&self, permit: Option<Permit>) {
         let mut start = lock(&self.slow_start);
         let mut withheld = start.take().map_or_default(|start| start.withheld);
         let unused = iter::from_fn(|| Arc::clone(&self.acquisitions).try_acquire_owned().ok());
         let room = self.withheld_max - withheld.len();
-        withheld.extend(iter::once(permit).chain(unused).take(room));
+        withheld.extend(permit.into_iter().chain(unused).take(room));
         *start = Some(SlowStart {
             withheld,
             quickest: Duration::MAX,
@@ -189,7 +189,7 @@ mod tests {
     async fn after_a_timeout_acquisitions_start_slowly_and_stop_growing_in_a_queue() {
         for (pool_size, fewest, grown, usual) in [(100, 2, 5, 50), (3, 1, 1, 1)] {
             let admission = Admission::new(pool_size, 50);
-            admission.start_slowly(admission.admit_acquisition().await.unwrap().0);
+            admission.start_slowly(Some(admission.admit_acquisition().await.unwrap().0));
             assert_eq!(admission.acquisitions.available_permits(), fewest);
             for millis in [2000, 3000, 3100, 100, 1100, 2000] {
                 admission.count_write(Duration::from_millis(millis));

@@ -151,7 +151,10 @@ impl MongoLockService {
                 Err(_) => sending.await,
             };
             if matches!(answer, Err(LockError::Unknown(_))) {
-                service.connection.admission.start_slowly(acquisition_permit);
+                service
+                    .connection
+                    .admission
+                    .start_slowly(Some(acquisition_permit));
             }
             answer
         })
@@ -161,7 +164,15 @@ impl MongoLockService {
     async fn extend(&self, request: &LockRequest<'_>) -> Result<Grant, LockError> {
         let (service, claim) = (self.clone(), self.claim(request));
         let permit = self.connection.permit().await?;
-        detached(async move { service.send(permit, &claim, true).await }).await
+        detached(async move {
+            let answer = service.send(permit, &claim, true).await;
+            // Many locks may expire soon, and their standbys would then all ask at once.
+            if matches!(answer, Err(LockError::Unknown(_))) {
+                service.connection.admission.start_slowly(None);
+            }
+            answer
+        })
+        .await
     }
 
     async fn free(&self, request: &LockRequest<'_>) -> Result<(), LockError> {
