@@ -32,7 +32,9 @@ async fn error_after_one_refusal(wait: impl AsyncFn(String) -> String) -> String
     let server = Redis::start("maxmemory 1").await;
     let network = Network::to(server.port).await;
     let cut_off = async {
-        eventually("Redis refuses", async || network.received("-OOM") > 0).await;
+        // Redis also refuses the test write for readiness, whose script has only one line.
+        let has_refused = async || network.received("-OOM") > network.received("@user_script:1.");
+        eventually("Redis refuses the acquisition", has_refused).await;
         network.cut_off(true);
     };
     tokio::join!(wait(format!("redis://127.0.0.1:{}", network.port)), cut_off).0
