@@ -33,6 +33,11 @@ const LASTING: [(&str, &str); 8] = [
 ];
 const GRANT: &str = "Grant this right with ACL SETUSER";
 
+/// A part of the error for a key that the user's ACL does not cover.
+pub(super) const FORBIDDEN_KEY: &str = "permissions to access";
+/// A part of the error with which a replica refuses a write.
+pub(super) const READ_ONLY: &str = "read only replica";
+
 /// Substrings of the errors with which a server refuses all writes, each with its advice. These may end by themselves.
 const REFUSED_WRITES: [(&str, &str); 4] = [
     (
@@ -42,7 +47,7 @@ const REFUSED_WRITES: [(&str, &str); 4] = [
     ("NOREPLICAS", "Start its replicas, or lower min-replicas-to-write"),
     ("'maxmemory'", "Raise maxmemory"),
     (
-        "read only replica",
+        READ_ONLY,
         "Unless a failover is under way, name the master in the URL, or use redis+sentinel://",
     ),
 ];
@@ -51,18 +56,10 @@ const REFUSED_WRITES: [(&str, &str); 4] = [
 pub(super) fn explain(address: &Address, error: &RedisError) -> LockError {
     let text = chain(error).replace('`', "'");
     // Cut off the arguments that Redis quotes for an unknown command, because those of HELLO include the password.
-    let text = text
-        .split(", with args")
-        .next()
-        .unwrap_or_default()
-        .trim_end_matches('.');
+    let text = before(&text, ", with args");
     if let Some((_, advice)) = REFUSED_WRITES.iter().find(|(part, _)| text.contains(part)) {
         // Cut off the place in the script, which is of no use to the reader.
-        let text = text
-            .split(" script: ")
-            .next()
-            .unwrap_or_default()
-            .trim_end_matches('.');
+        let text = before(text, " script: ");
         return LockError::Unknown(format!("Redis at {address} refuses writes: {text}. {advice}"));
     }
     let advice = match (error.kind(), error.code()) {
@@ -112,4 +109,10 @@ pub(super) fn explain_handshake(address: &Address, error: &RedisError, uses_tls:
         _ => return explained,
     };
     LockError::Unknown(format!("{text}. {advice}"))
+}
+
+/// Returns `text` up to `marker`, without a final period.
+fn before<'a>(text: &'a str, marker: &str) -> &'a str {
+    let start = text.split_once(marker).map_or(text, |(start, _)| start);
+    start.trim_end_matches('.')
 }

@@ -4,7 +4,11 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 
-use super::{script::Script, service::RedisLockService};
+use super::{
+    error::{FORBIDDEN_KEY, READ_ONLY},
+    script::Script,
+    service::RedisLockService,
+};
 use crate::{
     lock::{Backend, LockError, LockState, NOTE_LIFE, NOTE_MEMORY, StoredNote, StreamName, WorkRecord},
     stores::{StoredLock, for_probe, millis},
@@ -65,15 +69,11 @@ impl Backend for RedisLockService {
         let key = stream.map_or_else(|| self.prefix.clone(), |stream| self.key(stream));
         match self.try_write(&key).await {
             // The user may be limited to the keys of its own streams, which `serve` does not know yet.
-            Err(LockError::ActionRequired(text))
-                if stream.is_none() && text.contains("permissions to access") =>
-            {
+            Err(LockError::ActionRequired(text)) if stream.is_none() && text.contains(FORBIDDEN_KEY) => {
                 Ok(())
             }
             // Later, a replica is an outage. At the start, it is more often the wrong address of a hosted server.
-            Err(LockError::Unknown(text)) if text.contains("read only replica") => {
-                Err(LockError::ActionRequired(text))
-            }
+            Err(LockError::Unknown(text)) if text.contains(READ_ONLY) => Err(LockError::ActionRequired(text)),
             written => written,
         }
         .map_err(for_probe)

@@ -7,6 +7,7 @@ use tokio::{sync::broadcast, time::timeout};
 
 use super::{
     connection::Request,
+    error::FORBIDDEN_KEY,
     keys::{own_key, pattern},
     link::Link,
     script::Script,
@@ -137,7 +138,7 @@ impl RedisLockService {
         let reply = self.link.send(key, Request::Script(script, &arguments)).await;
         reply.map_err(|error| match error {
             // Name both key patterns, because Redis does not say which key it refuses.
-            LockError::ActionRequired(text) if text.contains("permissions to access") => {
+            LockError::ActionRequired(text) if text.contains(FORBIDDEN_KEY) => {
                 let keys = pattern(&self.prefix);
                 let own_keys = own_key(key).replacen(key, &keys, 1);
                 LockError::ActionRequired(format!("{text}. Locks need both ~{keys} and ~{own_keys}"))
