@@ -107,7 +107,7 @@ impl Permissions {
         }
     }
 
-    /// What the last answer has denied.
+    /// Returns the error of the last answer, if that was a denial.
     pub(crate) fn denial(&self) -> Option<LockError> {
         match &*self.state.borrow() {
             State::Denied(problem) => Some(LockError::ActionRequired(problem.clone())),

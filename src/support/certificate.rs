@@ -5,7 +5,7 @@ pub(crate) fn is_refused(error: &str) -> bool {
     error.contains("invalid peer certificate")
 }
 
-/// What to do about `error`, if it is about the server's certificate. `ca_setting` is where the user names the CA.
+/// Returns advice if `error` is about the server's certificate. `ca_setting` is where the user names the CA.
 pub(crate) fn advice(error: &str, ca_setting: &str) -> Option<String> {
     let has = |part| error.contains(part);
     if !is_refused(error) {

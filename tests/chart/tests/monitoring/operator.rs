@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::support::{APPLY, output, values_file};
 
-/// What metrics that need no login have in place of a failure's message.
+/// Metrics that need no login have this text in place of a failure's message.
 pub(crate) const HIDDEN_CAUSE: &str = "see `kubectl describe csleaders orders --namespace shop`";
 
 /// The lines of `/metrics` about one stream.
