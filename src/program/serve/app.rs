@@ -8,6 +8,7 @@ use std::{
 use schemars::JsonSchema;
 use serde::Serialize;
 use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
 
 use super::{expiring::Expiring, held::Held, shutdown::Shutdown, work::ClientWork};
 use crate::{
@@ -31,9 +32,15 @@ pub(super) struct Leader {
     pub(super) age_ms: u64,
 }
 
-/// The locks held through `/lead`, by stream and instance id. The value is `None` from the end of the client's work until the
-/// release.
-type Sessions = HashMap<(StreamName, String), Option<ClientWork>>;
+/// A lock that is held through `/lead`.
+pub(super) struct ClientLock {
+    /// `None` from the end of the client's work until the release.
+    pub(super) work: Option<ClientWork>,
+    pub(super) released: CancellationToken,
+}
+
+/// By stream and instance id.
+type Leads = HashMap<(StreamName, String), ClientLock>;
 
 pub(super) struct App {
     pub(super) locks: Arc<dyn LockService>,
@@ -43,7 +50,9 @@ pub(super) struct App {
     /// The check of `--label-leader`, for which services wait.
     pub(super) may_label: Permissions,
     pub(super) held: Held,
-    pub(super) sessions: Mutex<Sessions>,
+    leads: Mutex<Leads>,
+    /// The open sessions, by stream and name. A token is cancelled when its client gives up.
+    pub(super) sessions: Mutex<HashMap<(StreamName, String), CancellationToken>>,
     /// Whether all clients run on this machine.
     pub(super) is_local: bool,
     /// The last known leader of each stream, and when it was seen.
@@ -62,6 +71,7 @@ impl App {
             may_label,
             held: Held::new(locks.clone()),
             locks,
+            leads: Mutex::default(),
             sessions: Mutex::default(),
             is_local,
             leaders: Mutex::default(),
@@ -74,7 +84,7 @@ impl App {
         self.locks.clock().now()
     }
 
-    pub(super) fn sessions(&self) -> MutexGuard<'_, Sessions> {
-        lock(&self.sessions)
+    pub(super) fn leads(&self) -> MutexGuard<'_, Leads> {
+        lock(&self.leads)
     }
 }

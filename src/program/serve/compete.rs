@@ -4,11 +4,17 @@ use std::{pin::pin, sync::Arc, time::Duration};
 
 use tokio::{
     select,
-    sync::watch,
     time::{Instant, sleep, timeout},
 };
 
-use super::{app::App, kind::Kind, lead::Line, options::Options, problem::Problem, work::ClientWork};
+use super::{
+    app::App,
+    kind::Kind,
+    lead::{Client, Line},
+    options::Options,
+    problem::Problem,
+    work::ClientWork,
+};
 use crate::{
     Leadership, LockError, StreamName,
     election::{Call, CallKind},
@@ -26,11 +32,11 @@ impl App {
         &self,
         stream: &StreamName,
         options: Options,
-        sender: &watch::Sender<Line>,
+        client: &Client,
     ) -> Result<Leadership, Problem> {
         let began = Instant::now();
         let last_error = Arc::<LastError>::default();
-        let mut keepalives = pin!(self.send_keepalives(options, sender, &last_error));
+        let mut keepalives = pin!(self.send_keepalives(options, client, &last_error));
         if options.kind == Kind::Service {
             select! {
                 biased;
@@ -47,22 +53,23 @@ impl App {
         if let Some(watchdog) = options.watchdog {
             elector = elector.watchdog(watchdog)?;
         }
-        let mut call = Call::default();
-        if let Some(wait) = options.wait {
-            // Retry only briefly while the store does not answer. If a job got its lock much later, the minimum hold of another
-            // replica's run could be over, and the job would repeat that run.
-            let store_timeout =
-                (options.ttl.as_duration() / 3).clamp(Duration::from_secs(5), Duration::from_secs(30));
+        // Retry only briefly while the store does not answer. If a job got its lock much later, the minimum hold of another replica's run
+        // could be over, and the job would repeat that run.
+        let store_timeout =
+            (options.ttl.as_duration() / 3).clamp(Duration::from_secs(5), Duration::from_secs(30));
+        if options.wait.is_some() || options.kind.is_finite() {
             select! {
                 biased;
                 () = &mut keepalives => return Err(Problem::stopping()),
                 _ = timeout(store_timeout / 2, self.wait_for_own_releases(stream)) => {}
             }
-            call = Call::limited(
+        }
+        let mut call = options.wait.map_or_default(|wait| {
+            Call::limited(
                 wait.saturating_sub(began.elapsed()),
                 store_timeout.saturating_sub(began.elapsed()),
-            );
-        }
+            )
+        });
         let yields =
             self.shutdown.has_begun() && options.kind == Kind::Job && options.min_hold >= YIELDING_HOLD;
         call.kind = if yields { CallKind::FiniteLast } else { kind };
@@ -78,32 +85,35 @@ impl App {
             .map_err(|error| acquire_problem(stream, options.wait, &error))
     }
 
-    /// Sends `waiting` lines as keepalives. Completes when the client disconnects, or when a shutdown stops granting this kind of
+    /// Sends `waiting` lines as keepalives. Completes when the client leaves, or when a shutdown stops granting this kind of
     /// lock.
-    async fn send_keepalives(&self, options: Options, sender: &watch::Sender<Line>, last_error: &LastError) {
+    async fn send_keepalives(&self, options: Options, client: &Client, last_error: &LastError) {
         loop {
             select! {
-                () = sender.closed() => return,
+                () = client.left() => return,
                 () = self.shutdown.admission_closed(options.kind) => return,
                 () = sleep(options.keepalive_interval()) => {
                     let denial = self.may_label.denial().filter(|_| options.kind == Kind::Service);
                     let detail = last_error.get().or(denial).map(|error| error.to_string());
-                    sender.send_replace(Line::Waiting { detail });
+                    client.lines.send_replace(Line::Waiting { detail });
                 }
             }
         }
     }
 
-    /// Waits for this server's pending releases of `stream`. A client releases by disconnecting, and so cannot await the release.
-    /// Its next job could otherwise find the lock still held by its previous one.
+    /// Waits for this server's pending releases of `stream`. A client does not await its release, so its next job or lock could otherwise
+    /// find the lock still held by its previous one.
     async fn wait_for_own_releases(&self, stream: &StreamName) {
-        let is_releasing = || {
-            let sessions = self.sessions();
-            let mut works = sessions.iter().filter(|((name, _), _)| name == stream);
-            works.any(|(_, work)| work.as_ref().is_none_or(ClientWork::has_ended))
-        };
-        while is_releasing() {
-            sleep(Duration::from_millis(10)).await;
+        let pending: Vec<_> = self
+            .leads()
+            .iter()
+            .filter(|((name, _), lock)| {
+                name == stream && lock.work.as_ref().is_none_or(ClientWork::has_ended)
+            })
+            .map(|(_, lock)| lock.released.clone())
+            .collect();
+        for released in pending {
+            released.cancelled().await;
         }
     }
 }

@@ -20,18 +20,18 @@ use tokio::sync::Semaphore;
 
 use super::{
     problem::{Code, Problem},
-    routes::{IS_LEADER, OUTCOME, PROGRESS},
+    routes::{IS_LEADER, LEAD, OUTCOME, PROGRESS},
 };
 use crate::program::{
     http::{bearer_token, host},
     targets,
 };
 
-/// How many requests may run at the same time. A `/lead` request counts only until it begins to wait for the lock.
+/// How many requests may run at the same time.
 const MAX_REQUESTS: usize = 256;
-/// The routes that are exempt from [`MAX_REQUESTS`]. They never wait for the store, and rejecting a holder's reports would make
-/// its work seem to stall or fail.
-const UNLIMITED: [&str; 3] = [PROGRESS, OUTCOME, IS_LEADER];
+/// The routes that are exempt from [`MAX_REQUESTS`]. `/lead` has its own limit. The others never wait for the store, and rejecting a
+/// holder's reports would make its work seem to stall or fail.
+const UNLIMITED: [&str; 4] = [LEAD, PROGRESS, OUTCOME, IS_LEADER];
 
 pub(super) struct Guard {
     token_file: Option<PathBuf>,

@@ -16,14 +16,16 @@ use tokio::{
     sync::watch,
     time::{sleep, timeout},
 };
+use tokio_util::sync::CancellationToken;
 
 use super::{
-    app::App,
+    app::{App, ClientLock},
     held::{Activity, ClientTerm, Grant, millis},
     json::{Json, StreamPath},
     kind::Kind,
     options::{Lead, Options},
     problem::{Code, Problem},
+    session::{Session, SessionName},
     shutdown::STEP_TIMEOUT,
     work::{ClientWork, Reports},
 };
@@ -32,6 +34,9 @@ use crate::{Leadership, StreamName, election::Ending, lock::Moment};
 /// A shutdown does not wait for a release that is due later than this. An immediate renewal then reports the outcome, because the release
 /// may never be sent.
 const MAX_RELEASE_DELAY: Duration = Duration::from_secs(15);
+
+/// A session's reply begins at most this late, so that the client of a free lock has only one line to wait for.
+const FIRST_LINE_DELAY: Duration = Duration::from_millis(50);
 
 /// A line of the response. There is one at least every 5 seconds. If none arrives for longer, the connection is broken.
 #[derive(Debug, Clone, Serialize, JsonSchema)]
@@ -64,6 +69,23 @@ pub(super) struct Term {
     /// With a watchdog: after you have sent progress, wait this many milliseconds. Then send new progress as soon as there is some.
     #[serde(skip_serializing_if = "Option::is_none")]
     progress_ms: Option<u64>,
+    /// True if you have a session. Your work counts as begun, and your outcome releases the lock and ends this reply.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    session: Option<bool>,
+}
+
+/// The server's end of a request to lead. Dropping it ends the reply.
+pub(super) struct Client {
+    pub(super) lines: watch::Sender<Line>,
+    /// Cancelled by the outcome of a session.
+    done: CancellationToken,
+}
+
+impl Client {
+    /// Completes when the client has closed its connection, or has ended its session.
+    pub(super) async fn left(&self) {
+        self.done.run_until_cancelled(self.lines.closed()).await;
+    }
 }
 
 /// The lines of a reply. If the client reads too slowly, it gets only the latest.
@@ -85,11 +107,11 @@ impl IntoResponse for Lines {
 pub(super) async fn lead(
     State(app): State<Arc<App>>,
     StreamPath(stream): StreamPath,
-    (reports, kind): (Reports, Option<Kind>),
+    (reports, kind, session): (Reports, Option<Kind>, Option<SessionName>),
     Json(lead): Json<Lead>,
 ) -> Result<Lines, Problem> {
     let asked = app.now();
-    let options = Options::new(&lead, reports, kind)?;
+    let options = Options::new(&lead, reports, kind, session.is_some())?;
     app.shutdown.admit(options.kind)?;
     let Ok(permit) = Arc::clone(&app.client_permits).try_acquire_owned() else {
         return Err(Problem::unavailable(
@@ -97,34 +119,48 @@ pub(super) async fn lead(
             "too many clients lead or wait. Try again later",
         ));
     };
+    let session = session
+        .map(|name| Session::open(&app, &stream, name))
+        .transpose()?;
     let (sender, mut lines) = watch::channel(Line::Waiting { detail: None });
-    lines.mark_changed(); // so that the first line is sent too
     tokio::spawn(async move {
-        app.lead(&stream, options, asked, sender).await;
-        drop(permit);
+        let done = session
+            .as_ref()
+            .map_or_default(|session| session.given_up.clone());
+        app.lead(&stream, options, asked, Client { lines: sender, done })
+            .await;
+        drop((permit, session));
     });
+    if options.has_session {
+        let _ = timeout(FIRST_LINE_DELAY, lines.changed()).await;
+    }
+    lines.mark_changed(); // so that the first line is sent too
     Ok(Lines(lines))
 }
 
 impl App {
-    /// Leads until the client has closed its connection, which also closes `sender`, or until leadership is lost.
-    async fn lead(&self, stream: &StreamName, options: Options, asked: Moment, sender: watch::Sender<Line>) {
+    /// Leads until the client has left, or until leadership is lost.
+    async fn lead(&self, stream: &StreamName, options: Options, asked: Moment, client: Client) {
         // A shutdown waits for `drain_guard` up to its drain timeout, and for `work_guard` without a timeout.
         let mut drain_guard = Some(self.shutdown.track(options.kind));
-        let leadership = match self.compete(stream, options, &sender).await {
+        let leadership = match self.compete(stream, options, &client).await {
             Ok(leadership) => leadership,
             Err(problem) => {
-                sender.send_replace(Line::Ended(problem));
+                client.lines.send_replace(Line::Ended(problem));
                 return;
             }
         };
         let mut work_guard = Some(self.shutdown.working.token());
         let key = (stream.clone(), leadership.instance().to_owned());
-        let work = ClientWork::new(leadership.clone(), options);
-        self.sessions().insert(key.clone(), Some(work));
-        let (ending, promised) = self.send_terms(&leadership, options, asked, sender).await;
+        let released = CancellationToken::new();
+        let lock = ClientLock {
+            work: Some(ClientWork::new(leadership.clone(), options, client.done.clone())),
+            released: released.clone(),
+        };
+        self.leads().insert(key.clone(), lock);
+        let (ending, promised) = self.send_terms(&leadership, options, asked, client).await;
         self.held.end_work(stream, leadership.instance());
-        let work = self.sessions().get_mut(&key).and_then(Option::take);
+        let work = self.leads().get_mut(&key).and_then(|lock| lock.work.take());
         // A job or plain lock that has sent its outcome is released at once, even for a remote client. Otherwise the next client
         // would wait for up to a TTL, and runs of a frequent job would be skipped.
         let is_done = options.may_be_job() && work.as_ref().is_some_and(ClientWork::has_ended);
@@ -155,7 +191,8 @@ impl App {
             drop(work_guard);
             release.await;
         }
-        self.sessions().remove(&key);
+        self.leads().remove(&key);
+        released.cancel();
     }
 
     /// Streams the client's deadline after each renewal and as a keepalive, until the leadership or the connection ends.
@@ -167,7 +204,7 @@ impl App {
         leadership: &Leadership,
         options: Options,
         asked: Moment,
-        sender: watch::Sender<Line>,
+        client: Client,
     ) -> (Option<Ending>, Moment) {
         let stream = leadership.stream();
         let stop = leadership.stop();
@@ -200,22 +237,23 @@ impl App {
                 grant: Grant::new(leadership.token(), left),
                 instance: options.has_reports().then(|| leadership.instance().to_owned()),
                 progress_ms: options.progress_interval().map(millis),
+                session: options.has_session.then_some(true),
             };
             let stopping = stop.reason().is_some();
-            sender.send_replace(if stopping {
+            client.lines.send_replace(if stopping {
                 Line::Stopping(term)
             } else {
                 Line::Leading(term)
             });
             select! {
-                () = sender.closed() => break stopping.then_some(Ending::Stopped),
+                () = client.left() => break stopping.then_some(Ending::Stopped),
                 lost = leadership.lost() => {
-                    sender.send_replace(Line::Ended(Problem::of(&lost.reason, lost.to_string())));
+                    client.lines.send_replace(Line::Ended(Problem::of(&lost.reason, lost.to_string())));
                     break Some(if lost.is_stall() { Ending::Stalled } else { Ending::Unknown });
                 }
                 () = self.shutdown.abandoned.cancelled() => {
                     let text = format!("the server is shutting down, and no longer waits for the work on {stream}");
-                    sender.send_replace(Line::Ended(Problem::unavailable(Code::Stopping, text)));
+                    client.lines.send_replace(Line::Ended(Problem::unavailable(Code::Stopping, text)));
                     break Some(Ending::failed("did not stop before its server"));
                 }
                 // Send each renewal at once, because after an outage the client's last deadline is about to pass.

@@ -78,7 +78,7 @@ impl App {
     /// Parses an instance id, and refuses one that a client of `/lead` uses. A release or a shorter TTL would free that client's lock early.
     fn instance(&self, stream: &StreamName, name: String) -> Result<InstanceId, Problem> {
         let instance = InstanceId::new(&name)?;
-        if self.sessions().contains_key(&(stream.clone(), name)) {
+        if self.leads().contains_key(&(stream.clone(), name)) {
             let text = format!(
                 "{instance} is a client of /lead, and may still work. To release the lock, stop that client"
             );

@@ -7,6 +7,7 @@
 //! | `app` | the state that all requests share |
 //! | `lead` | **keeps a lock renewed while a client's connection is open** |
 //! | `options`, `kind`, `compete` | read the options and the kind of work of a client of `lead`, and wait for its lock |
+//! | `session` | lets a plain lock keep its connection |
 //! | `work` | takes the progress and the outcome of a client's work |
 //! | `locks` | acquires, renews, releases and reads a lock |
 //! | `leader` | tells probes and other Pods who leads |
@@ -28,6 +29,7 @@ mod openapi;
 mod options;
 mod problem;
 mod routes;
+mod session;
 mod shutdown;
 mod start;
 #[cfg(test)]

@@ -18,6 +18,7 @@ use super::{
     kind::Kind,
     lead::{Line, Lines},
     problem::Problem,
+    session::SessionName,
     work::{Reports, Skipped},
 };
 
@@ -58,13 +59,15 @@ impl Headers for Reports {
     }
 }
 
-impl Headers for (Reports, Option<Kind>) {
+impl Headers for (Reports, Option<Kind>, Option<SessionName>) {
     fn describe() -> Vec<Value> {
         let text = "The kind of your work. A job or a plain lock is not spread. \
             `nested` is one of these inside other work, which a stopping server still grants. \
             Default: `job` if you set wait_ms, and otherwise `service`.";
         let mut headers = Reports::describe();
         headers.push(header(Kind::HEADER, text, &Kind::VALUES));
+        let text = "For a plain lock: a new random name, such as a UUID. Then you send no first progress, and can keep the connection.";
+        headers.push(json!({"name": SessionName::HEADER, "in": "header", "description": text, "schema": {"type": "string"}}));
         headers
     }
 }

@@ -37,17 +37,30 @@ pub(super) struct Options {
     pub(super) kind: Kind,
     /// Whether the other replicas skip this run, so that none of them would complete it.
     pub(super) is_job: bool,
+    pub(super) has_session: bool,
 }
 
 impl Options {
-    pub(super) fn new(lead: &Lead, reports: Reports, kind: Option<Kind>) -> Result<Self, Problem> {
+    pub(super) fn new(
+        lead: &Lead,
+        reports: Reports,
+        kind: Option<Kind>,
+        has_session: bool,
+    ) -> Result<Self, Problem> {
         let watchdog = time("watchdog_ms", lead.watchdog_ms.as_ref(), "have no watchdog")?;
         let min_hold = time("min_hold_ms", lead.min_hold_ms.as_ref(), "have no minimum hold")?;
         let wait = time("wait_ms", lead.wait_ms.as_ref(), "wait without a limit")?;
         // If the client sends no kind, infer it from the wait. A minimum hold is no hint, because a service can have one too.
         let guess = if wait.is_some() { Kind::Job } else { Kind::Service };
         let min_hold = min_hold.unwrap_or_default();
+        let is_plain_lock = matches!(kind, Some(Kind::Lock | Kind::Nested)) && min_hold.is_zero();
+        if has_session && !(is_plain_lock && reports != Reports::Nothing) {
+            return Err(Problem::bad_request(
+                "only a plain lock can have a session. Send the kind `lock` or `nested`, announce an outcome, and leave out min_hold_ms",
+            ));
+        }
         Ok(Self {
+            has_session,
             ttl: ttl(lead.ttl_ms)?,
             watchdog: watchdog.map(check_watchdog).transpose()?,
             wait,

@@ -18,6 +18,7 @@ use crate::program::{
     readiness::Readiness,
 };
 
+pub(super) const LEAD: &str = "/v1/streams/{stream}/lead";
 pub(super) const PROGRESS: &str = "/v1/streams/{stream}/progress";
 pub(super) const OUTCOME: &str = "/v1/streams/{stream}/outcome";
 pub(super) const IS_LEADER: &str = "/is-leader/{stream}";
@@ -61,7 +62,7 @@ fn api() -> Api {
     Api::new()
         .get("/v1/streams/{stream}", "Read the lock of a stream", locks::read)
         .post_with_headers(
-            "/v1/streams/{stream}/lead",
+            LEAD,
             "Wait until you lead the stream, and lead it until you close the connection",
             lead::lead,
         )

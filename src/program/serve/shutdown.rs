@@ -151,7 +151,7 @@ impl App {
             () = abandon => {}
         }
         shutdown.abandoned.cancel();
-        self.sessions().is_empty() && self.held.now().is_empty()
+        self.leads().is_empty() && self.held.now().is_empty()
     }
 
     async fn end_all_work(&self) {
@@ -184,8 +184,8 @@ impl App {
     }
 
     fn log_work(&self) {
-        let sessions = self.sessions();
-        let mut working = sessions.iter().filter(|(_, work)| work.is_some());
+        let leads = self.leads();
+        let mut working = leads.iter().filter(|(_, lock)| lock.work.is_some());
         if let Some(((stream, _), _)) = working.next() {
             let stream = stream.clone();
             let others = working.count();

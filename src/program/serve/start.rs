@@ -23,8 +23,8 @@ use crate::{
 /// Signals within this time count as one. `timeout`, npm and other wrappers forward a signal that the whole process group has
 /// already received.
 const SIGNAL_DEBOUNCE: Duration = Duration::from_millis(100);
-/// The limit of open files to ask for. It is enough for each client to have a second connection.
-const OPEN_FILES: u64 = 2048;
+/// The limit of open files to ask for. Each client has a second connection, and keeps both for some seconds after its lock.
+const OPEN_FILES: u64 = 16_384;
 
 pub(crate) fn run(args: Args) -> Result<(), Box<dyn Error>> {
     if args.token_file.is_none() && !args.listen.is_local() {

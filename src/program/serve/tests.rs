@@ -3,6 +3,7 @@
 mod client;
 mod combinations;
 mod jobs;
+mod sessions;
 mod stopping;
 
 use std::sync::Arc;

@@ -9,6 +9,7 @@ use axum::{
 };
 use schemars::JsonSchema;
 use serde::Deserialize;
+use tokio_util::sync::CancellationToken;
 
 use super::{
     app::App,
@@ -20,6 +21,7 @@ use crate::{
     Leadership, StreamName,
     election::Ending,
     lock::{Moment, WorkProblem, WorkReport, replica_name},
+    support::mutex::lock,
 };
 
 /// The header `Leasewarden-Reports`, in which a client announces that it will report the outcome of its work.
@@ -111,27 +113,30 @@ impl WorkOutcome {
 pub(super) struct ClientWork {
     leadership: Leadership,
     options: Options,
-    /// Whether the client has reported progress. Without progress, a disconnect is not a failure: the client may have given up
+    /// Whether the client has reported progress, or has a session. Otherwise, a disconnect is not a failure: the client may have given up
     /// waiting just as it got the lock.
     has_begun: bool,
     skipped: u64,
     ending: Option<Ending>,
+    /// Ends the reply of `/lead`, and so releases the lock.
+    done: CancellationToken,
 }
 
 impl ClientWork {
-    pub(super) fn new(leadership: Leadership, options: Options) -> Self {
+    pub(super) fn new(leadership: Leadership, options: Options, done: CancellationToken) -> Self {
         Self {
             leadership,
             options,
-            has_begun: false,
+            done,
+            has_begun: options.has_session,
             skipped: 0,
             ending: None,
         }
     }
 
-    /// Whether the client has sent its outcome.
+    /// Whether the client has sent its outcome, or has given up its session.
     pub(super) fn has_ended(&self) -> bool {
-        self.ending.is_some()
+        self.ending.is_some() || self.done.is_cancelled()
     }
 
     /// Tells the election how the work has ended. The client's own outcome takes precedence over `seen`, the ending that the
@@ -145,6 +150,7 @@ impl ClientWork {
             }
             Some(ending) => ending,
             None if !is_announced => Ending::Unknown,
+            None if self.done.is_cancelled() => Ending::NotBegun,
             None if self.has_begun => Ending::failed("closed its connection without an outcome"),
             // The work may have run, and its reports may be lost, so a minimum hold applies.
             None => Ending::Stopped,
@@ -176,7 +182,7 @@ pub(super) struct Progress {
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Report {
-    /// The `instance` of your line `leading`.
+    /// The `instance` of your line `leading`. To give up a session before its work has begun, send its name.
     instance: String,
     outcome: WorkOutcome,
     /// Why the work has failed. Everybody who may read the lock can read this. It is cut after 256 bytes.
@@ -203,8 +209,8 @@ impl App {
             ));
         }
         let key = (stream, instance);
-        let mut sessions = self.sessions();
-        let Some(Some(work)) = sessions.get_mut(&key) else {
+        let mut leads = self.leads();
+        let Some(work) = leads.get_mut(&key).and_then(|lock| lock.work.as_mut()) else {
             let text = format!(
                 "this instance does not lead {} through /lead of this server. Send the `instance` of your line `leading`, before you close that connection",
                 key.0
@@ -246,10 +252,17 @@ pub(super) async fn outcome(
     Json(report): Json<Report>,
 ) -> Result<NoContent, Problem> {
     let ending = report.outcome.with(report.message.as_deref())?;
+    if let Some(given_up) = lock(&app.sessions).get(&(stream.clone(), report.instance.clone())) {
+        given_up.cancel();
+        return Ok(NoContent);
+    }
     app.update_work(stream, report.instance, skipped, |work| {
         // Keep the first failure, as `Leadership::fail` does.
         if !matches!(work.ending, Some(Ending::Failed(_))) {
             work.ending = Some(ending);
+        }
+        if work.options.has_session {
+            work.done.cancel();
         }
     })
 }
