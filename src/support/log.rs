@@ -6,7 +6,7 @@
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},
     sync::{
-        OnceLock,
+        Arc, OnceLock,
         atomic::{AtomicU64, Ordering},
         mpsc::{SyncSender, sync_channel},
     },
@@ -34,6 +34,9 @@ pub(crate) fn emit(event: impl FnOnce() + Send + 'static) {
 /// Waits until earlier events have been passed on, but for at most a second. If the queue is full, this does not wait.
 pub(crate) async fn flush() {
     const LIMIT: Duration = Duration::from_secs(1);
+    if emitter().is_none_or(|emitter| Arc::strong_count(&emitter.pending) == 1) {
+        return;
+    }
     if super::runtime::paused().is_some() {
         // Block instead of awaiting, because paused time would jump while a task waits for another thread.
         let (done, emitted) = sync_channel::<()>(0);
@@ -54,6 +57,8 @@ fn emitter() -> Option<&'static Emitter> {
 struct Emitter {
     queue: SyncSender<Event>,
     missed: AtomicU64,
+    /// Each event has a clone until it has been passed on.
+    pending: Arc<()>,
 }
 
 impl Emitter {
@@ -69,16 +74,22 @@ impl Emitter {
         let thread = thread::Builder::new().name("leasewarden-log".to_owned());
         thread.spawn(run).ok()?;
         let missed = AtomicU64::new(0);
-        Some(Self { queue, missed })
+        Some(Self {
+            queue,
+            missed,
+            pending: Arc::default(),
+        })
     }
 
     fn emit(&self, event: impl FnOnce() + Send + 'static) {
         let missed = self.missed.swap(0, Ordering::Relaxed);
+        let pending = Arc::clone(&self.pending);
         let event = move || {
             if missed > 0 {
                 tracing::warn!(target: crate::support::telemetry::ELECTION, "{missed} log events were dropped here, because the tracing subscriber is too slow");
             }
             event();
+            drop(pending);
         };
         if self.queue.try_send(Box::new(event)).is_err() {
             self.missed.fetch_add(missed + 1, Ordering::Relaxed);
@@ -88,10 +99,7 @@ impl Emitter {
 
 #[cfg(test)]
 mod tests {
-    use std::{
-        sync::{Arc, mpsc::channel},
-        time::Instant,
-    };
+    use std::{sync::mpsc::channel, time::Instant};
 
     use super::*;
 
