@@ -1,6 +1,6 @@
 //! The lock service: each call is one run of `lock.lua`.
 
-use std::{fmt, sync::Arc, time::Duration};
+use std::{fmt, iter::from_fn, sync::Arc, time::Duration};
 
 use redis::{FromRedisValue, ToRedisArgs};
 use tokio::{sync::broadcast, time::timeout};
@@ -246,7 +246,16 @@ lock_service!(
             let entry = Entry::of(&request).and_then(|entry| serde_json::to_string(&entry).ok());
             let entry = entry.unwrap_or_default();
             if request.operation != Operation::Release {
-                return self.claim(&request, &entry).await.map(Some);
+                let mut freed = self.link.freed.subscribe();
+                let mut answer = self.claim(&request, &entry).await;
+                // The message of a release can overtake the refusal. The standby would then wait a second for it.
+                if request.operation == Operation::Acquire
+                    && matches!(answer, Err(LockError::Held { .. }))
+                    && from_fn(|| freed.try_recv().ok()).any(|key| key == self.key(request.stream))
+                {
+                    answer = self.claim(&request, &entry).await;
+                }
+                return answer.map(Some);
             }
             let (stream, instance) = (request.stream, request.instance.as_str());
             self.link.sightings.see_own_release(&request);
