@@ -25,6 +25,10 @@ const STREAK_WINS: u32 = 4;
 const STREAK_TIME: Duration = Duration::from_secs(10);
 /// How long to yield: a little more than the one second at which standbys poll a store without notifications.
 pub(super) const YIELD: Duration = Duration::from_millis(1100);
+/// If standbys notice a release late, a streak outlasts a gap of this length. Otherwise one caller in a loop would starve them too.
+const STREAK_GAP: Duration = Duration::from_millis(20);
+/// The time for a standby's acquisition, after it has noticed the release.
+const ACQUISITION: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Default)]
 struct Queue {
@@ -46,17 +50,20 @@ struct Streak {
 pub(super) struct Queues(Mutex<HashMap<StreamName, Queue>>);
 
 /// One caller. It leaves the queue when it is dropped.
-pub(super) struct Waiter<'a> {
-    queues: &'a Queues,
-    stream: &'a StreamName,
+pub(super) struct Waiter {
+    queues: Arc<Queues>,
+    stream: StreamName,
+    /// See [`Backend::release_delay`](crate::lock::Backend::release_delay).
+    release_delay: Option<Duration>,
     front: Option<OwnedMutexGuard<Option<Streak>>>,
 }
 
-impl<'a> Waiter<'a> {
-    pub(super) fn new(queues: &'a Queues, stream: &'a StreamName) -> Self {
+impl Waiter {
+    pub(super) fn new(queues: &Arc<Queues>, stream: &StreamName, release_delay: Option<Duration>) -> Self {
         Self {
-            queues,
-            stream,
+            queues: Arc::clone(queues),
+            stream: stream.clone(),
+            release_delay,
             front: None,
         }
     }
@@ -76,7 +83,7 @@ impl<'a> Waiter<'a> {
             let queue = self.queue();
             if queue.front.try_lock().is_err() {
                 log_wait(
-                    self.stream,
+                    &self.stream,
                     "another caller in this process is first in line for the lock",
                 );
             }
@@ -93,21 +100,24 @@ impl<'a> Waiter<'a> {
         else {
             **front = None;
             if has_asked {
-                log_wait(self.stream, "the lock is held");
+                log_wait(&self.stream, "the lock is held");
                 changed.await;
             }
             return;
         };
-        log_wait(self.stream, "the previous caller in this process has the lock");
+        // A caller without a queue is probably the only one anywhere, so it yields no longer than the store needs.
+        let alone = self.release_delay.filter(|_| released.is_cancelled());
+        let head_start = alone.map_or(YIELD, |delay| delay + ACQUISITION);
+        log_wait(&self.stream, "the previous caller in this process has the lock");
         released.run_until_cancelled(changed).await;
         let is_long = *wins >= STREAK_WINS && began.elapsed() >= STREAK_TIME;
         // `changed` may fire before the previous winner has the reply to its release, so wait briefly for `released`.
         if is_long && timeout(YIELD, released.cancelled()).await.is_ok() {
             log_wait(
-                self.stream,
+                &self.stream,
                 "this process has won several times in a row, so other replicas get a head start",
             );
-            sleep(YIELD).await;
+            sleep(head_start).await;
             **front = None;
         } else if let Some(streak) = &mut **front {
             streak.released.take_if(|released| released.is_cancelled());
@@ -120,7 +130,7 @@ impl<'a> Waiter<'a> {
     }
 
     /// Extends the streak, and lets the next caller move to the front.
-    pub(super) fn won(&mut self, released: &CancellationToken) {
+    pub(super) fn won(mut self, released: &CancellationToken) {
         if let Some(mut front) = self.front.take() {
             let streak = front.get_or_insert(Streak {
                 began: Instant::now(),
@@ -129,19 +139,29 @@ impl<'a> Waiter<'a> {
             });
             streak.wins += 1;
             streak.released = Some(released.clone());
+            if self.release_delay.is_some() {
+                let (queue, released) = (self.queue(), released.clone());
+                tokio::spawn(async move {
+                    released.cancelled().await;
+                    sleep(STREAK_GAP).await;
+                    // The last one to leave removes the queue, and with it the streak.
+                    drop(queue);
+                    drop(self);
+                });
+            }
         }
     }
 }
 
-impl Drop for Waiter<'_> {
+impl Drop for Waiter {
     fn drop(&mut self) {
         self.front = None;
         let mut queues = lock(&self.queues.0);
         if queues
-            .get(self.stream)
+            .get(&self.stream)
             .is_some_and(|queue| Arc::strong_count(&queue.front) == 1)
         {
-            queues.remove(self.stream);
+            queues.remove(&self.stream);
         }
     }
 }
@@ -205,12 +225,12 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn on_a_store_that_polls_the_next_caller_follows_at_once_except_after_a_streak() {
         for (work, took) in [(0.02, 0.1), (3.3, 16.5 + 1.1)] {
-            let queues = Queues::default();
+            let queues = Arc::default();
             let stream = StreamName::new("a").unwrap();
             let began = Instant::now();
             let store = AsyncMutex::new(());
             join_all((0..5).map(async |_| {
-                let mut waiter = Waiter::new(&queues, &stream);
+                let mut waiter = Waiter::new(&queues, &stream, None);
                 let released = CancellationToken::new();
                 let _held = loop {
                     waiter.wait(false, sleep(secs(1.0))).await;
@@ -225,6 +245,31 @@ mod tests {
             }))
             .await;
             assert_took(began, took);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn one_caller_in_a_loop_yields_only_if_standbys_would_never_find_the_lock_free() {
+        for (release_delay, gap, head_start) in [
+            (Some(secs(0.1)), 0.001, 0.2),
+            (Some(secs(1.0)), 0.001, 1.1),
+            (Some(secs(1.0)), 0.05, 0.0),
+            (None, 0.001, 0.0),
+        ] {
+            let (queues, stream) = (Arc::default(), StreamName::new("a").unwrap());
+            let began = Instant::now();
+            for _ in 0..15 {
+                let mut waiter = Waiter::new(&queues, &stream, release_delay);
+                waiter.wait(false, sleep(secs(1.0))).await;
+                let released = CancellationToken::new();
+                waiter.won(&released);
+                sleep(secs(1.0 - gap)).await;
+                released.cancel();
+                sleep(secs(gap)).await;
+            }
+            assert_took(began, 15.0 + head_start);
+            sleep(STREAK_GAP * 2).await;
+            assert!(lock(&queues.0).is_empty());
         }
     }
 

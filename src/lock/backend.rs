@@ -68,6 +68,11 @@ pub(crate) trait Backend: LockService {
         REPLICAS_MAX
     }
 
+    /// How long a standby in another process may need to notice a release. `None` if it learns of that as soon as the holder does.
+    fn release_delay(&self) -> Option<Duration> {
+        None
+    }
+
     /// Writes a note in one step, unless another writer has used the slot within [`NOTE_LIFE`]. Returns whether it did.
     async fn write_note(&self, slot: u32, writer: &str, text: &str) -> Result<bool, LockError>;
 

@@ -15,7 +15,7 @@ use crate::{
         schedule::{clamp_backoff, last_try},
         shared::Stall,
     },
-    lock::{Grant, LockError, LockRequest, Moment, Operation, WorkReport, granted, send},
+    lock::{Grant, LockError, LockRequest, Moment, Operation, WorkReport, backend_of, granted, send},
     placement::Seat,
     support::{
         last_logged::{LOG_AGAIN, LastLogged},
@@ -54,7 +54,8 @@ impl Instance {
             store_timeout = store_timeout.saturating_sub(YIELD.saturating_sub(self.call.wait));
         }
         let retry_until = || deadline.max(clock.now() + store_timeout);
-        let mut waiter = Waiter::new(&self.shared.queues, &self.stream);
+        let release_delay = backend_of(&*self.settings.locks).and_then(|store| store.release_delay());
+        let mut waiter = Waiter::new(&self.shared.queues, &self.stream, release_delay);
         loop {
             if clock.now() < deadline {
                 *may_hold = false;
@@ -106,7 +107,7 @@ impl Instance {
 
     /// Waits for everything in the election that delays an acquisition, in this order: earlier callers in this process, the
     /// current holder, a job's hold on record, the head start of other replicas in a shutdown or after a stall, and placement.
-    async fn wait_before_acquire(&self, waiter: &mut Waiter<'_>, seat: Option<&Seat>, has_asked: bool) {
+    async fn wait_before_acquire(&self, waiter: &mut Waiter, seat: Option<&Seat>, has_asked: bool) {
         waiter
             .wait(
                 has_asked,
@@ -167,7 +168,7 @@ impl Instance {
     /// [`LockError::ActionRequired`] ends the retries sooner: after it has lasted for a TTL, or without waiting for `job_deadline`.
     async fn retry_acquire(
         &self,
-        waiter: &Waiter<'_>,
+        waiter: &Waiter,
         retry_until: Moment,
         job_deadline: Moment,
         may_hold: &mut bool,

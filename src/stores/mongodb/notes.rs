@@ -36,6 +36,10 @@ impl MongoLockService {
 
 #[async_trait]
 impl Backend for MongoLockService {
+    fn release_delay(&self) -> Option<Duration> {
+        Some(self.connection.release_delay())
+    }
+
     async fn read_notes(&self, max_age: Duration) -> Result<Vec<StoredNote>, LockError> {
         let notes = self.recent_notes(max_age, Vec::new()).await?;
         let note = |note: &Document| {

@@ -8,6 +8,7 @@ use std::{
 
 use futures_util::TryStreamExt;
 use mongodb::{
+    ServerType,
     bson::{Document, doc},
     error::Error,
 };
@@ -78,6 +79,17 @@ impl Standbys {
 }
 
 impl Connection {
+    /// How late a standby learns of a release. A single server has no change streams.
+    pub(super) fn release_delay(&self) -> Duration {
+        let is_single = self.topology.borrow().as_ref().is_some_and(|topology| {
+            topology
+                .servers()
+                .values()
+                .any(|server| server.server_type() == ServerType::Standalone)
+        });
+        if is_single { POLL } else { POLL / 10 }
+    }
+
     /// The receiver gets the holder after each poll, and `None` after each release in the change stream. Ignore its initial value.
     pub(super) fn follow_holder(self: &Arc<Self>, stream: &StreamName) -> watch::Receiver<Holder> {
         let standbys = &self.standbys;

@@ -10,6 +10,7 @@ use rusqlite::Connection;
 
 use super::{
     file::{connect, create_like, explain},
+    queue::POLL_INTERVAL,
     service::SqliteLockService,
 };
 use crate::{
@@ -67,6 +68,10 @@ impl SqliteLockService {
 
 #[async_trait]
 impl Backend for SqliteLockService {
+    fn release_delay(&self) -> Option<Duration> {
+        Some(POLL_INTERVAL)
+    }
+
     async fn read_notes(&self, max_age: Duration) -> Result<Vec<StoredNote>, LockError> {
         let note = |row: &rusqlite::Row<'_>| {
             Ok(StoredNote {

@@ -19,7 +19,7 @@ use super::{
 };
 use crate::lock::{LockError, StreamName};
 
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 type Work = Box<dyn FnOnce(&mut Contender, &mut Table<'_>) -> rusqlite::Result<()> + Send>;
 
