@@ -2,15 +2,18 @@
 
 A thread reads the server's lines, so neither the work nor a blocked event loop delays them. Closing the connection
 releases the lock. So once the work may have begun, only `close` does that.
+
+Most plain locks are free, and are over before a thread could start. So the caller itself reads such a grant, and the
+thread starts only if the work lasts.
 """
 
 import logging
 import math
 import os
 import socket
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from contextlib import closing, suppress
-from http.client import HTTPConnection, HTTPException
+from http.client import HTTPException
 from threading import Event, Lock, Thread, current_thread, main_thread
 from typing import NoReturn, Protocol
 
@@ -18,7 +21,9 @@ from ._clock import monotonic
 from ._endings import Cancelled, is_shutdown
 from ._options import Options, warn_once
 from ._reports import DEADLINE, Reports
-from ._server import Json, LockError, Server
+from ._server import Json, LockError
+from ._soon import call_soon
+from ._terms import SILENCE, Terms
 
 RETRY_PAUSE = 1
 # A plain lock logs a wait that is longer.
@@ -26,8 +31,6 @@ QUIET_WAIT = 2
 # Python runs signal handlers only in the main thread, and does not wake that if another thread has got the signal.
 # That happens after Ctrl-Z, for example. So the main thread never sleeps for longer than this.
 SIGNAL_CHECK = 0.5
-# The server sends a line at least every 5 s. After this time without one, a standby connects again.
-_SILENCE = 15
 # A job with a short hold still waits this long for the server's first line.
 _SHORTEST_SILENCE = 2
 # A lock that was lost before we read of it, or a server that is away, perhaps behind a gateway.
@@ -69,7 +72,7 @@ class Campaign:
         self._deadline = None if options.wait is None else monotonic() + options.wait
         # A server that has stood still may read a job's request after the hold of the same run has ended.
         is_due_once = options.wait == 0 and options.min_hold > 0
-        self._first_silence = min(max(options.min_hold / 2, _SHORTEST_SILENCE), _SILENCE) if is_due_once else _SILENCE
+        self._first_silence = min(max(options.min_hold / 2, _SHORTEST_SILENCE), SILENCE) if is_due_once else SILENCE
         self.reports = Reports(self.stream, self._url)
         self.decided, self.stopping, self.lost, self._closed = _Latch(), _Latch(), _Latch(), Event()
         # A request to stop cannot cut the work short while the work has no way to know of it.
@@ -86,16 +89,35 @@ class Campaign:
         self._until_lock = Lock()
         # Either the wait ends or the work begins. `_until` stays 0 unless the work begins.
         self._begin_lock = Lock()
-        self._socket: socket.socket | None = None
+        self._terms: Terms | None = None
+        # Taken for good by the one who reads the remaining lines: a thread, or `close`.
+        self._reader = Lock()
 
-    def start(self, *, is_nested: bool) -> None:
+    def start(self, *, is_nested: bool) -> socket.socket | None:
+        """Call `go_on` next. If this returns a socket, first wait briefly until that is readable."""
         self._is_nested = is_nested
         if self.is_shut_down():
             raise Cancelled
         _open.add(self)
-        Thread(target=self._run, name="leasewarden", daemon=True).start()
-        if self._shutdown:
-            Thread(target=self._relay_shutdown, name="leasewarden-shutdown", daemon=True).start()
+        if self._kind != "lock":
+            return None
+        request = self._new_terms().request
+        return request.socket if request.send_on_kept_connection() else None
+
+    def go_on(self, patience: float) -> None:
+        """Takes a grant that arrives within `patience`, and leaves all else to a thread."""
+        if self._terms and self._terms.has_grant(patience):
+            line, until = self._terms.next(SILENCE)
+            if monotonic() < until:
+                self._begin(line, until)
+                return call_soon(self._start_threads)
+        self._start_threads()
+
+    def _start_threads(self) -> None:
+        if self._reader.acquire(blocking=False):
+            Thread(target=self._run, name="leasewarden", daemon=True).start()
+            if self._shutdown:
+                Thread(target=self._relay_shutdown, name="leasewarden-shutdown", daemon=True).start()
 
     def token(self) -> int:
         """Returns the fencing token, or raises why there is none. Wait for `decided` first."""
@@ -181,34 +203,51 @@ class Campaign:
 
     def close(self, patience: float = DEADLINE) -> None:
         """Sends the outcome, and releases the lock. After `patience`, that goes on in the background."""
-        if self.reports.instance is None:
-            return self._report_and_disconnect()
-        thread = Thread(target=self._report_and_disconnect, name="leasewarden-outcome", daemon=False)
+        unread = self._terms if self._reader.acquire(blocking=False) else None
+        is_reported = False
+        try:
+            if unread and self._until and (is_reported := self.reports.end_at_once()):
+                unread.keep_connection()
+        finally:
+            if is_reported or not (self.reports.instance or (self._terms and self._terms.session)):
+                self._disconnect(unread)
+            else:
+                self._close_in_thread(unread, patience if self.reports.instance else 0)
+
+    def _close_in_thread(self, unread: Terms | None, patience: float) -> None:
+        def report_and_disconnect() -> None:
+            try:
+                if self.reports.instance:
+                    self.reports.end()
+                elif self._terms and (session := self._terms.session):
+                    self.reports.give_up(session)
+                # A short lock that has found no second connection would otherwise never have one.
+                if unread and self._until:
+                    unread.keep_connection()
+            finally:
+                self._disconnect(unread)
+
+        thread = Thread(target=report_and_disconnect, name="leasewarden-outcome", daemon=False)
         try:
             thread.start()
         except RuntimeError:  # the interpreter shuts down
-            return self._report_and_disconnect()
+            return report_and_disconnect()
         thread.join(patience)
 
-    def _report_and_disconnect(self) -> None:
-        try:
-            self.reports.end()
-        finally:
-            self._disconnect()
-
-    def _disconnect(self) -> None:
-        self._set(self._closed)
-        if self._socket:
-            with suppress(OSError):
-                # The method of SSLSocket would switch off TLS while the thread may still send.
-                socket.socket.shutdown(self._socket, socket.SHUT_RDWR)
+    def _disconnect(self, unread: Terms | None) -> None:
+        self._closed.set()
+        if self._terms:
+            self._terms.request.abort()
+        if unread:
+            unread.request.close()
         _open.discard(self)
 
     def leave_to_parent(self) -> None:
         """Closes a forked child's copy of the connection, which would keep the lock after the parent's death."""
-        if self._socket:
+        if self._terms and (connection := self._terms.request.socket):
             with suppress(OSError):
-                os.close(self._socket.detach())
+                os.close(connection.detach())
+        self._terms = None
         # The old events may be locked by threads that do not exist in the child.
         self.reports = Reports(self.stream, self._url)
         self.stopping = self.lost = self._closed = _Latch()
@@ -232,62 +271,80 @@ class Campaign:
     def time_left(self) -> float:
         return math.inf if self._deadline is None else max(0, self._deadline - monotonic())
 
-    def _request(self) -> Json:
-        return self._body if self._deadline is None else {"wait_ms": math.ceil(self.time_left() * 1000), **self._body}
+    def _new_terms(self) -> Terms:
+        wait = {} if self._deadline is None else {"wait_ms": math.ceil(self.time_left() * 1000)}
+        kind = "nested" if self._kind and self._is_nested else self._kind
+        self._terms = Terms(self._url, self.stream, wait | self._body, kind, has_session=self._kind == "lock")
+        return self._terms
 
     def _run(self) -> None:
-        stream, reported = self.stream, None
-        kind = "nested" if self._kind and self._is_nested else self._kind
         try:
-            while not self._closed.is_set():
-                server, answer_by = Server(self._url), monotonic() + self._first_silence
-                try:
-                    with closing(server.connect(self._first_silence)) as connection:
-                        self._socket = connection.sock
-                        if not self._closed.is_set():
-                            terms = _terms(server, connection, stream, self._request(), kind, answer_by)
-                            self._lead(connection.sock, terms)
-                except (OSError, HTTPException, LockError) as error:
-                    if isinstance(error, LockError) and (error.status not in _PASSING or not self.time_left()):
-                        raise
-                    if not self.time_left():
-                        detail = f"cannot lead {stream!r} through {server.url}: {error!r}"
-                        detail += ". Is `leasewarden serve` running?"
-                        raise LockError({"status": 503, "code": "unknown", "detail": detail}) from error
-                    if repr(error) != reported and not self._closed.is_set():
-                        reported = repr(error)
-                        _warn_of_retry(server, stream, repr(error))
-                self._closed.wait(min(RETRY_PAUSE, self.time_left()))
+            self._compete()
         except Exception as error:
             self._outcome = error
             self._set(self.decided)
 
-    def _lead(self, connection: socket.socket, terms: Iterator[tuple[Json, float]]) -> None:
-        line, until = _first_valid(terms)
-        if line["event"] == "stopping":
-            if self.time_left():
+    def _compete(self) -> None:
+        terms, reported = self._terms or self._new_terms(), None
+        while True:
+            try:
+                with closing(terms.request):
+                    if not self._closed.is_set():
+                        self._lead(terms)
+            except (OSError, HTTPException, LockError) as error:
+                if isinstance(error, LockError) and (error.status not in _PASSING or not self.time_left()):
+                    raise
+                if not self.time_left():
+                    detail = f"cannot lead {self.stream!r} through {terms.request.url}: {error!r}"
+                    detail += ". Is `leasewarden serve` running?"
+                    raise LockError({"status": 503, "code": "unknown", "detail": detail}) from error
+                if repr(error) != reported and not self.lost.is_set():
+                    reported = repr(error)
+                    terms.warn_of_retry(reported)
+            if self._closed.wait(min(RETRY_PAUSE, self.time_left())):
                 return
-            raise LockError({"status": 503, "code": "stopping", "detail": "asked to stop before the work began"})
+            terms = self._new_terms()
+
+    def _lead(self, terms: Terms) -> None:
+        if not self.reports.instance:
+            line, until = self._first_valid(terms)
+            if line["event"] == "stopping":
+                if self.time_left():
+                    return
+                raise LockError({"status": 503, "code": "stopping", "detail": "asked to stop before the work began"})
+            self._begin(line, until)
+        if self._until:
+            self._hold(terms)
+        self._closed.wait()
+
+    def _first_valid(self, terms: Terms) -> tuple[Json, float]:
+        line, until = terms.next(self._first_silence)
+        # If the server has read the request late, all grants of this connection are short by that time.
+        give_up = monotonic() + SILENCE
+        while monotonic() >= until:
+            if monotonic() >= give_up:
+                if terms.session:
+                    self.reports.give_up(terms.session)
+                raise TimeoutError("the server's grants arrive too late")
+            line, until = terms.next(SILENCE)
+        return line, until
+
+    def _begin(self, line: Json, until: float) -> None:
         with self._begin_lock:
             self.reports.instance = line["instance"]
             if not self.lost.is_set() and not self.is_shut_down():
                 self._until = until
+        # Otherwise the server hears of no progress, so a job leaves no hold, and another replica can run it.
         if self._until:
-            self._hold(connection, line, terms)
-        else:
-            # The server has heard of no progress, so a job leaves no hold, and another replica can run it.
-            self._set(self.decided)
-        self._closed.wait()
-
-    def _hold(self, connection: socket.socket, line: Json, terms: Iterator[tuple[Json, float]]) -> None:
-        self.reports.begin(line.get("progress_ms"), self.remaining())
-        _log.info("leading %r with the token %s", self.stream, line["token"])
-        self._outcome = line["token"]
+            self.reports.begin(line, self.remaining())
+            _log.info("leading %r with the token %s", self.stream, line["token"])
+            self._outcome = line["token"]
         self._set(self.decided)
+
+    def _hold(self, terms: Terms) -> None:
         try:
             while True:
-                _set_deadline(connection, self._until)
-                line, until = next(terms)
+                line, until = terms.next(self._until - monotonic())
                 with self._until_lock:
                     # This process was paused. The work may have seen the end, so the leadership must not come back.
                     if monotonic() >= self._until:
@@ -300,54 +357,6 @@ class Campaign:
             self._set(self.lost, self.stopping)
             if not is_released:
                 _log.warning("no longer leading %r: %r", self.stream, error)
-
-
-def _warn_of_retry(server: Server, stream: str, reason: str) -> None:
-    _log.warning("cannot lead %r through %s: %s. Trying again", stream, server.url, reason)
-
-
-def _set_deadline(connection: socket.socket, deadline: float) -> None:
-    connection.settimeout(max(deadline - monotonic(), 0.001))
-
-
-def _terms(
-    server: Server, connection: HTTPConnection, stream: str, options: Json, kind: str | None, answer_by: float
-) -> Iterator[tuple[Json, float]]:
-    """Yields each line that grants the lock, and the end of its validity. Ends only with an error."""
-    asked, is_outage, is_first, sock = monotonic(), False, True, connection.sock
-    headers = {"Leasewarden-Reports": "outcome"} | ({"Leasewarden-Kind": kind} if kind else {})
-    _set_deadline(sock, answer_by)
-    reply = server.post(connection, stream, "lead", options, headers)
-    _set_deadline(sock, answer_by)
-    while (text := reply.readline()).endswith(b"\n"):
-        line = server.parse(text, "event")
-        if line["event"] == "ended":
-            raise LockError(line)
-        if is_first:
-            is_first = False
-            sock.settimeout(_SILENCE)
-        if line["event"] == "waiting":
-            # Once for each outage of the store. The detail may have times, and so differ in each line.
-            if "detail" in line and not is_outage:
-                _warn_of_retry(server, stream, line["detail"])
-            is_outage = "detail" in line
-        if line["event"] in ("leading", "stopping"):
-            # We may read this line late, so count the time from the request.
-            sent = line["sent_ms"] / 1000
-            asked = min(asked, monotonic() - sent)
-            yield line, asked + sent + line["valid_ms"] / 1000
-    raise ConnectionError("the connection has ended")
-
-
-def _first_valid(terms: Iterator[tuple[Json, float]]) -> tuple[Json, float]:
-    line, until = next(terms)
-    # If the server has read the request late, all grants of this connection are short by that time.
-    give_up = monotonic() + _SILENCE
-    while monotonic() >= until:
-        if monotonic() >= give_up:
-            raise TimeoutError("the server's grants arrive too late")
-        line, until = next(terms)
-    return line, until
 
 
 _open: set[Campaign] = set()

@@ -13,6 +13,7 @@ from ._lock_objects import Lock
 from ._nesting import is_nested, note_hold, refuse_nesting
 from ._options import Options, Seconds, check_work, must_enter, warn_once
 from ._results import wait_for_result
+from ._server import BRIEF
 from ._turns import Run, Turns
 
 _IS_ASYNC = "work is an async function, which would never run here. Use the function of this name in `leasewarden.aio`"
@@ -189,6 +190,7 @@ def _lead(options: Options, shutdown: Event | None, *, logs_wait: bool = False) 
     campaign = Campaign(options, shutdown)
     try:
         campaign.start(is_nested=is_nested())
+        campaign.go_on(BRIEF)
         if logs_wait:
             campaign.decided.wait(QUIET_WAIT)
             campaign.log_wait()

@@ -1,19 +1,20 @@
 """Tells the server that the work shows progress, and how it has ended. A report that fails never disturbs the work."""
 
 import logging
-from contextlib import closing
+from contextlib import closing, suppress
 from http.client import HTTPException
 from threading import Event, Thread
 
 from ._clock import monotonic
 from ._endings import is_failure
-from ._server import Json, LockError, Server
+from ._server import BRIEF, Json, LockError, Request
 
 DEADLINE = 2.0
 # The server lets a lag grow until it hears of a new one.
 _LAG_PAUSE = 1.0
 # The server keeps 256 bytes. It would refuse a large body, and the outcome with it.
 _MESSAGE_MAX = 300
+_ERRORS = OSError, HTTPException, LockError, ValueError
 
 _log = logging.getLogger("leasewarden")
 
@@ -33,11 +34,12 @@ class Reports:
         self._problem: tuple[str, float] | None = None
         self._skipped = 0
 
-    def begin(self, progress_ms: int | None, remaining: float) -> None:
-        """From now on, the server takes a close without an outcome for a crash."""
-        self._send("progress", {}, min(DEADLINE, remaining / 4))
-        if progress_ms is not None:
-            self._relay_every(progress_ms / 1000)
+    def begin(self, line: Json, remaining: float) -> None:
+        """From now on, the server takes a close without an outcome for a crash. In a session, it does so already."""
+        if "session" not in line:
+            self._send("progress", {}, min(DEADLINE, remaining / 4))
+        if "progress_ms" in line:
+            self._relay_every(line["progress_ms"] / 1000)
 
     def progress(self) -> None:
         self._progress_at = monotonic()
@@ -81,10 +83,26 @@ class Reports:
         return self._outcome == "stopped" and self.failure is None
 
     def end(self) -> None:
+        self._send("outcome", self._last_report(), DEADLINE)
+
+    def end_at_once(self) -> bool:
+        """Like `end`, but needs no other thread, because it blocks only briefly. Call `end` if this returns false."""
+        with suppress(*_ERRORS), closing(self._request("outcome", self._last_report())) as request:
+            if request.send_on_kept_connection():
+                request.reply_by(monotonic() + BRIEF)
+                request.read()
+                return True
+        return False
+
+    def give_up(self, session: str) -> None:
+        """The grant may be on its way, and a close alone would then look like a crash."""
+        with suppress(*_ERRORS):
+            self._request("outcome", {"instance": session, "outcome": "stopped"}).call(DEADLINE)
+
+    def _last_report(self) -> Json:
         self._has_ended.set()
         self._has_news.set()
-        failed = {"outcome": "failed", "message": self.failure}
-        self._send("outcome", {"outcome": self._outcome} if self.failure is None else failed, DEADLINE)
+        return {"outcome": self._outcome} if self.failure is None else {"outcome": "failed", "message": self.failure}
 
     def _wake(self) -> None:
         if not self._has_news.is_set():
@@ -115,14 +133,15 @@ class Reports:
         """Returns false if another try may succeed."""
         if self.instance is None:
             return True
-        headers = {"Leasewarden-Skipped": str(self._skipped)} if self._skipped else {}
         try:
-            server = Server(self._url)
-            with closing(server.connect(max(timeout, 0.001))) as connection:
-                server.post(connection, self._stream, action, {"instance": self.instance, **body}, headers)
-        except (OSError, HTTPException, LockError, ValueError) as error:
+            self._request(action, body).call(timeout)
+        except _ERRORS as error:
             # With 409, the leadership is over.
             if not (isinstance(error, LockError) and error.status == 409):
                 _log.warning("cannot report the %s of %r: %r", action, self._stream, error)
                 return False
         return True
+
+    def _request(self, action: str, body: Json) -> Request:
+        headers = {"Leasewarden-Skipped": str(self._skipped)} if self._skipped else {}
+        return Request(self._url, self._stream, action, {"instance": self.instance, **body}, headers)

@@ -3,13 +3,20 @@
 import json
 import os
 import re
-from contextlib import suppress
-from http.client import HTTPConnection, HTTPResponse, HTTPSConnection
+import socket
+from contextlib import closing, suppress
+from http.client import HTTPConnection, HTTPException, HTTPResponse, HTTPSConnection
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
+from ._clock import monotonic
+from ._pool import pool_of
+
 Json = dict[str, Any]
+
+# The caller waits this long for a reply itself. Then a thread takes over, so that the caller notices a shutdown.
+BRIEF = 0.1
 
 _URL = re.compile(r"(?:(https?)://)?([\w.-]+|\[[\da-f:.]+\])(?::(\d{1,5}))?(/[\w.~%/-]*)?", re.ASCII | re.IGNORECASE)
 
@@ -46,38 +53,119 @@ def normal_url(url: str | None) -> str:
     return f"{host}:{port or default_port}{path.rstrip('/')}"
 
 
-class Server:
-    """The address of `leasewarden serve`, and the bearer token as it is now."""
+class Request:
+    """One request to `leasewarden serve`, with the bearer token as it is now. `read` or `close` ends it."""
 
-    def __init__(self, url: str | None) -> None:
+    def __init__(
+        self, url: str | None, stream: str, action: str, body: Json, headers: dict[str, str] | None = None
+    ) -> None:
         parts = parse_url(url)
         self.url = parts[0]
         scheme, host, port, path = parts.groups("")
         self._kind = HTTPSConnection if scheme.lower() == "https" else HTTPConnection
         self._address = f"{host}:{port or self._kind.default_port}"
-        self._path = path.rstrip("/")
-        self._headers = {"Content-Type": "application/json"}
+        self._path = f"{path.rstrip('/')}/v1/streams/{quote(stream, safe='')}/{action}"
+        self._body = json.dumps(body).encode()
+        self._headers = {"Content-Type": "application/json"} | (headers or {})
         if file := os.environ.get("LEASEWARDEN_TOKEN_FILE"):
             # Editors on Windows begin a file with a byte order mark.
             token = Path(file).read_text(encoding="utf-8-sig", errors="replace").strip()
             if not re.fullmatch("[ -~]+", token):
                 raise ValueError(f"the token file {file} must have one line of ASCII text")
             self._headers["Authorization"] = f"Bearer {token}"
+        self._pool = pool_of(self.url)
+        self._connection: HTTPConnection | None = None
+        self._reply: HTTPResponse | None = None
+        self._is_aborted = False
+        # The connection forgets its socket if the server will close it after this reply.
+        self.socket: socket.socket | None = None
+        self.sent_at = 0.0
 
-    def connect(self, timeout: float) -> HTTPConnection:
-        connection = self._kind(self._address, timeout=timeout)
+    def send_on_kept_connection(self) -> bool:
+        """Sends the request, unless that would have to wait for a new connection."""
+        if not self._connection and (kept := self._pool.take()):
+            try:
+                self._send(kept, BRIEF)
+            except OSError:
+                self.close()
+        return self._connection is not None
+
+    def peek(self, limit: float) -> bytes:
+        """Waits for the reply, and returns the part that has arrived. With TLS, that is not plain text."""
+        with suppress(OSError):
+            if self.socket:
+                self.socket.settimeout(limit)
+                return socket.socket.recv(self.socket, 4096, socket.MSG_PEEK)
+        return b""
+
+    def reply(self, limit: float) -> HTTPResponse:
+        """Sends the request if that is still to do, and waits for the head of its reply."""
+        deadline = monotonic() + limit
+        if self.send_on_kept_connection():
+            try:
+                return self.reply_by(deadline)
+            except (OSError, HTTPException, LockError) as error:
+                if not _is_stale(error):
+                    raise
+            self.close()
+            self._pool.clear()
+        connection = self._kind(self._address, timeout=max(deadline - monotonic(), 0.001))
         connection.connect()
-        return connection
+        self._send(connection, deadline - monotonic())
+        return self.reply_by(deadline)
 
-    def post(
-        self, connection: HTTPConnection, stream: str, action: str, body: Json, headers: dict[str, str] | None = None
-    ) -> HTTPResponse:
-        path = f"{self._path}/v1/streams/{quote(stream, safe='')}/{action}"
-        connection.request("POST", path, json.dumps(body), self._headers | (headers or {}))
-        reply = connection.getresponse()
+    def reply_by(self, deadline: float) -> HTTPResponse:
+        assert self._connection
+        self.set_limit(deadline - monotonic())
+        reply = self._reply = self._connection.getresponse()
         if reply.status >= 300:
             raise LockError(self.parse(reply.read(), "status", "code", "detail", status=reply.status))
         return reply
+
+    def read(self) -> bytes:
+        """Reads the rest of the reply, and keeps the connection for another request."""
+        assert self._reply and self._connection
+        text = self._reply.read()
+        connection, self._connection, self.socket = self._connection, None, None
+        self._pool.keep(connection)
+        return text
+
+    def call(self, limit: float) -> bytes:
+        with closing(self):
+            try:
+                self.reply(limit)
+            except LockError as error:
+                # A caller may try a busy lock again and again.
+                if error.code == "held":
+                    self.read()
+                raise
+            return self.read()
+
+    def set_limit(self, seconds: float) -> None:
+        """For each later step on the connection."""
+        if self.socket:
+            self.socket.settimeout(max(seconds, 0.001))
+
+    def abort(self) -> None:
+        """Ends the connection while another thread may use it. That thread then closes it."""
+        self._is_aborted = True
+        with suppress(OSError):
+            if connection := self.socket:
+                # The method of SSLSocket would switch off TLS while the thread may still send.
+                socket.socket.shutdown(connection, socket.SHUT_RDWR)
+
+    def close(self) -> None:
+        for part in self._reply, self._connection:
+            if part:
+                part.close()
+        self._reply = self._connection = self.socket = None
+
+    def _send(self, connection: HTTPConnection, limit: float) -> None:
+        self._connection, self.socket, self.sent_at = connection, connection.sock, monotonic()
+        if self._is_aborted:
+            raise ConnectionAbortedError
+        self.set_limit(limit)
+        connection.request("POST", self._path, self._body, self._headers)
 
     def parse(self, text: bytes, *fields: str, status: int = 200) -> Json:
         """Reads an object with these fields. Anything else comes from a gateway, or from a wrong port."""
@@ -87,3 +175,10 @@ class Server:
                 return value
         detail = f"{self.url} does not answer like `leasewarden serve` (status {status}). Check LEASEWARDEN_URL"
         raise LockError({"status": status, "code": "unknown", "detail": detail})
+
+
+def _is_stale(error: Exception) -> bool:
+    """Whether a new connection may do better: the server has restarted, or its Service has another one by now."""
+    if isinstance(error, LockError):
+        return error.status == 421 or error.code == "stopping"
+    return not isinstance(error, TimeoutError)

@@ -13,6 +13,7 @@ not compete for that stream: `run_job` skips its runs, and a `wait` ends with th
 import asyncio
 import inspect
 import logging
+import socket
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import (
@@ -24,6 +25,7 @@ from contextlib import (
     suppress,
 )
 from functools import cached_property
+from threading import get_ident
 
 from ._campaign import NO_CLEAR, QUIET_WAIT, SIGNAL_CHECK, Campaign
 from ._clock import monotonic
@@ -34,7 +36,7 @@ from ._lock_objects import AsyncLock
 from ._nesting import is_nested, note_hold, refuse_nesting
 from ._options import Options, Seconds, check_work, must_enter, warn_once
 from ._results import await_result
-from ._server import LockError
+from ._server import BRIEF, LockError
 from ._turns import Run, Turns
 
 __all__ = ["Leadership", "lead", "lead_in_background", "lead_until_shutdown", "lock", "run_job"]
@@ -221,7 +223,7 @@ async def _lead(
     options: Options, shutdown: asyncio.Event | None, *, logs_wait: bool = False
 ) -> AsyncIterator[Leadership]:
     options.is_entered = True
-    loop = asyncio.get_running_loop()
+    loop, thread = asyncio.get_running_loop(), get_ident()
     decided, stopping, lost = asyncio.Event(), _Latch(), _Latch()
 
     def copy_events() -> None:
@@ -231,7 +233,7 @@ async def _lead(
 
     def notify() -> None:
         with suppress(RuntimeError):  # the loop is closed
-            loop.call_soon_threadsafe(copy_events)
+            copy_events() if get_ident() == thread else loop.call_soon_threadsafe(copy_events)
 
     def wake_for_signals() -> None:
         if not campaign.lost.is_set():
@@ -242,7 +244,9 @@ async def _lead(
     jobs, is_held = Jobs(loop), False
     notice = loop.call_later(QUIET_WAIT, campaign.log_wait) if logs_wait else None
     try:
-        campaign.start(is_nested=is_nested())
+        if connection := campaign.start(is_nested=is_nested()):
+            await _until_readable(loop, connection)
+        campaign.go_on(0)
         wake_for_signals()
         await decided.wait()
         note_hold(options, campaign)
@@ -261,6 +265,19 @@ async def _lead(
         jobs.close(options, then=lambda: campaign.close(_PATIENCE))
         if is_held and is_left_behind(options):
             _log.warning("keeping the lock of %r until the work's threads end", options.stream)
+
+
+async def _until_readable(loop: asyncio.AbstractEventLoop, connection: socket.socket) -> None:
+    """Waits only briefly. The usual loop on Windows cannot wait for a socket like this."""
+    readable, file = asyncio.Event(), connection.fileno()
+    with suppress(NotImplementedError):
+        loop.add_reader(file, readable.set)
+        timer = loop.call_later(BRIEF, readable.set)
+        try:
+            await readable.wait()
+        finally:
+            timer.cancel()
+            loop.remove_reader(file)
 
 
 async def _wait_for_earlier_work(options: Options, campaign: Campaign) -> None:
