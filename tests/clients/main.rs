@@ -29,6 +29,7 @@ mod conformance;
 mod follower;
 mod guides;
 mod jobs;
+mod kept;
 mod languages;
 mod losses;
 mod migrations;
