@@ -10,14 +10,14 @@ use serde::Serialize;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-use super::{expiring::Expiring, held::Held, shutdown::Shutdown, work::ClientWork};
+use super::{expiring::Expiring, held::Held, session::Sessions, shutdown::Shutdown, work::ClientWork};
 use crate::{
     FencingToken, LeaderElector, LockService, StreamName, election::Permissions, lock::Moment,
     support::mutex::lock,
 };
 
 /// How many clients may lead or wait at the same time.
-const MAX_CLIENTS: usize = 1000;
+pub(super) const MAX_CLIENTS: usize = 1000;
 
 /// The leader of a stream.
 #[derive(Debug, Clone, Serialize, JsonSchema)]
@@ -51,8 +51,7 @@ pub(super) struct App {
     pub(super) may_label: Permissions,
     pub(super) held: Held,
     leads: Mutex<Leads>,
-    /// The open sessions, by stream and name. A token is cancelled when its client gives up.
-    pub(super) sessions: Mutex<HashMap<(StreamName, String), CancellationToken>>,
+    pub(super) sessions: Mutex<Sessions>,
     /// Whether all clients run on this machine.
     pub(super) is_local: bool,
     /// The last known leader of each stream, and when it was seen.

@@ -4,13 +4,16 @@
 //! `/lead`, so the client can use that connection again. A client that gives up may not have read its grant yet, and so does not know its
 //! instance. It sends an outcome with the session's name instead.
 
-use std::{collections::hash_map::Entry, sync::Arc};
+use std::{
+    collections::{HashMap, VecDeque},
+    sync::Arc,
+};
 
 use axum::{extract::OptionalFromRequestParts, http::request::Parts};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    app::App,
+    app::{App, MAX_CLIENTS},
     problem::{Code, Problem},
 };
 use crate::{StreamName, support::mutex::lock};
@@ -39,33 +42,56 @@ impl<S: Sync> OptionalFromRequestParts<S> for SessionName {
     }
 }
 
+/// A stream, and the name of a session.
+type Key = (StreamName, String);
+
+#[derive(Default)]
+pub(super) struct Sessions {
+    /// A token is cancelled when its client gives up.
+    open: HashMap<Key, CancellationToken>,
+    /// The latest names that were given up, but not open. The outcome has its own connection, and may overtake the request to lead.
+    early: VecDeque<Key>,
+}
+
+impl Sessions {
+    /// Ends the session with this name. Returns false if none is open.
+    pub(super) fn give_up(&mut self, key: Key) -> bool {
+        if let Some(given_up) = self.open.get(&key) {
+            given_up.cancel();
+            return true;
+        }
+        if NAME_LENGTH.contains(&key.1.len()) {
+            self.early.truncate(MAX_CLIENTS);
+            self.early.push_front(key);
+        }
+        false
+    }
+}
+
 /// A request to lead that has a name. The server forgets the name when this is dropped.
 pub(super) struct Session {
     app: Arc<App>,
-    key: (StreamName, String),
+    key: Key,
     pub(super) given_up: CancellationToken,
 }
 
 impl Session {
     pub(super) fn open(app: &Arc<App>, stream: &StreamName, name: SessionName) -> Result<Self, Problem> {
-        let key = (stream.clone(), name.0);
-        match lock(&app.sessions).entry(key.clone()) {
-            Entry::Vacant(entry) => Ok(Self {
-                app: Arc::clone(app),
-                key,
-                given_up: entry.insert(CancellationToken::new()).clone(),
-            }),
+        let (key, given_up) = ((stream.clone(), name.0), CancellationToken::new());
+        let mut sessions = lock(&app.sessions);
+        if sessions.open.contains_key(&key) || sessions.early.contains(&key) {
             // A client may repeat a request whose connection has broken, so this can pass.
-            Entry::Occupied(_) => Err(Problem::unavailable(
-                Code::Busy,
-                "another request has this session. Choose a new random name for each request",
-            )),
+            let text = "this session is in use, or was given up. Choose a new random name for each request";
+            return Err(Problem::unavailable(Code::Busy, text));
         }
+        sessions.open.insert(key.clone(), given_up.clone());
+        let app = Arc::clone(app);
+        Ok(Self { app, key, given_up })
     }
 }
 
 impl Drop for Session {
     fn drop(&mut self) {
-        lock(&self.app.sessions).remove(&self.key);
+        lock(&self.app.sessions).open.remove(&self.key);
     }
 }

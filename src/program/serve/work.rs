@@ -182,7 +182,7 @@ pub(super) struct Progress {
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Report {
-    /// The `instance` of your line `leading`. To give up a session before its work has begun, send its name.
+    /// The `instance` of your line `leading`. To give up a session before its work has begun, send its name with `stopped`.
     instance: String,
     outcome: WorkOutcome,
     /// Why the work has failed. Everybody who may read the lock can read this. It is cut after 256 bytes.
@@ -252,8 +252,7 @@ pub(super) async fn outcome(
     Json(report): Json<Report>,
 ) -> Result<NoContent, Problem> {
     let ending = report.outcome.with(report.message.as_deref())?;
-    if let Some(given_up) = lock(&app.sessions).get(&(stream.clone(), report.instance.clone())) {
-        given_up.cancel();
+    if ending == Ending::Stopped && lock(&app.sessions).give_up((stream.clone(), report.instance.clone())) {
         return Ok(NoContent);
     }
     app.update_work(stream, report.instance, skipped, |work| {

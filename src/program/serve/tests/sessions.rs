@@ -51,7 +51,10 @@ async fn locks_in_a_row_take_two_requests_each_and_wait_only_for_the_store() {
             (store.end(), store.state().requests),
             ((Some(Finished), None), 200)
         );
-        assert!(lock(&server.app.sessions).is_empty() && server.app.leads().is_empty());
+        assert!(
+            server.app.leads().is_empty()
+                && !lock(&server.app.sessions).give_up(("orders".parse().unwrap(), format!("{NAME}99")))
+        );
     }
 }
 
@@ -86,6 +89,20 @@ async fn a_client_that_gives_up_its_wait_never_gets_the_lock() {
     holder.work(1.0, client::Manner::Obeys).await;
     sleep(secs(5.0)).await;
     assert!(server.app.leads().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_request_that_its_outcome_has_overtaken_gets_no_lock() {
+    let store = Store::new();
+    let server = Server::new(store.clone());
+    server
+        .post("outcome", json!({"instance": NAME, "outcome": "stopped"}))
+        .await;
+    assert_eq!(
+        server.open(NAME, "lock", json!({})).await.next().await["code"],
+        "busy"
+    );
+    assert_eq!(store.state().requests, 0);
 }
 
 #[tokio::test(start_paused = true)]
