@@ -5,10 +5,11 @@
 module.exports = {
   asyncHooks: process.getBuiltinModule("node:async_hooks"),
   childProcess: process.getBuiltinModule("node:child_process"),
-  consumers: process.getBuiltinModule("node:stream/consumers"),
+  crypto: process.getBuiltinModule("node:crypto"),
   events: process.getBuiltinModule("node:events"),
   fs: process.getBuiltinModule("node:fs"),
   http: process.getBuiltinModule("node:http"),
   https: process.getBuiltinModule("node:https"),
+  timers: process.getBuiltinModule("node:timers"),
   util: process.getBuiltinModule("node:util"),
 };

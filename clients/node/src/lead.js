@@ -6,6 +6,8 @@
 /** @import { Term } from "./leadership.js" */
 /** @import { Options } from "./options.js" */
 /** @import { Kind } from "./server.js" */
+const { Exchange } = require("./exchange.js");
+const { DEADLINE_MS, reportAtExit } = require("./exit.js");
 const { Leadership } = require("./leadership.js");
 const { isNested } = require("./nesting.js");
 const { checkOptions } = require("./options.js");
@@ -43,22 +45,24 @@ async function compete(stream, { ttlMs, url, signal, watchdogMs, waitMs, minHold
   let reported;
   for (;;) {
     signal?.throwIfAborted();
-    const server = new Server(url, stream, announced);
-    const connection = new AbortController();
-    const close = () => connection.abort();
-    const giveUp = () => connection.abort(new Error("the server does not answer, or the event loop was blocked"));
+    const server = new Server(url, stream);
+    const body = JSON.stringify({ wait_ms: waitMs && timeLeft(), watchdog_ms: watchdogMs, min_hold_ms: minHoldMs, ttl_ms: ttlMs });
+    const connection = new Exchange(server.options("lead", announced), body, kind === "lock");
+    const ignoreExit = connection.session ? reportAtExit(server, () => withdrawal(connection)) : () => {};
+    const cancel = () => connection.interrupt(new Error("the wait was aborted"));
+    const giveUp = () => connection.interrupt(new Error("the server does not answer, or the event loop was blocked"));
     let silence = setTimeout(giveUp, firstLineMs);
     /** @type {ReturnType<typeof setTimeout> | undefined} */
     let closing;
-    const ignoreSignal = onAbort(signal, isDueOnce ? () => (closing = setTimeout(close, LAST_LINE_MS)) : close);
+    const ignoreSignal = onAbort(signal, isDueOnce ? () => (closing = setTimeout(cancel, LAST_LINE_MS)) : cancel);
     /** @type {(reason: string) => string} */
     const cannotLead = (reason) => `cannot lead ${JSON.stringify(stream)} through ${server.url}: ${reason}`;
     /** @type {(reason: string) => void} */
     const warn = (reason) => process.emitWarning(`${cannotLead(reason)}. Trying again`, "Leasewarden");
     let isOutage = false;
+    let isLeading = false;
     try {
-      const body = { wait_ms: waitMs && timeLeft(), watchdog_ms: watchdogMs, min_hold_ms: minHoldMs, ttl_ms: ttlMs };
-      const terms = readTerms(server, body, connection.signal, (detail) => {
+      const terms = readTerms(server, connection, (detail) => {
         clearTimeout(silence);
         silence = setTimeout(giveUp, SILENCE_MS);
         // Once for each outage of the store. The detail may have times, and so differ in each line.
@@ -66,30 +70,31 @@ async function compete(stream, { ttlMs, url, signal, watchdogMs, waitMs, minHold
         isOutage = Boolean(detail);
       });
       let { value: term } = await terms.next();
-      while (term.until <= performance.now()) term = (await terms.next()).value;
-      connection.signal.throwIfAborted();
+      while (term && term.until <= performance.now()) term = (await terms.next()).value;
+      if (!term || connection.error) throw connection.error ?? new Error("the connection has ended");
       if (!term.stopping) {
         // From now on, only the leadership closes the connection, after it has sent an outcome.
         clearTimeout(silence);
         ignoreSignal();
-        const reports = new Reports(url, stream, term);
+        const reports = new Reports(server, term);
         if (signal?.aborted) {
           await reports.decline();
           throw signal.reason;
         }
         const leadership = new Leadership(stream, term, terms, connection, reports, signal, kind);
-        await reports.begin(leadership.timeLeft());
+        const begun = reports.begin(leadership.timeLeft(), term.isSession);
+        ignoreExit();
+        await begun;
         // After the first report, the minimum hold keeps all other replicas from this run, so it must begin despite a shutdown.
-        if (minHoldMs ? leadership.timeLeft() : leadership.isUndisturbed()) return leadership;
+        isLeading = minHoldMs ? leadership.timeLeft() > 0 : leadership.isUndisturbed();
+        if (isLeading) return leadership;
         await leadership.finish("unknown");
       }
       if (!timeLeft()) throw new LockError({ status: 503, code: "stopping", detail: "asked to stop before the work began" });
-      close();
     } catch (error) {
-      const cause = connection.signal.reason ?? error;
-      const reason = cause.message || cause.code;
-      close();
       signal?.throwIfAborted();
+      const { message, code } = /** @type {NodeJS.ErrnoException} */ (error);
+      const reason = message || String(code);
       if (error instanceof LockError && !(PASSING.includes(error.status) && timeLeft())) throw error;
       if (!timeLeft()) throw new LockError({ status: 503, code: "unknown", detail: `${cannotLead(reason)}. Is \`leasewarden serve\` running?` });
       if (reason !== reported) warn(reason);
@@ -98,39 +103,57 @@ async function compete(stream, { ttlMs, url, signal, watchdogMs, waitMs, minHold
       clearTimeout(silence);
       clearTimeout(closing);
       ignoreSignal();
+      if (!isLeading) void hangUp(server, connection).then(ignoreExit);
     }
     await pause(Math.min(RETRY_PAUSE_MS, timeLeft()), signal);
   }
 }
 
 /**
- * @param {Server} server
- * @param {object} options
- * @param {AbortSignal} signal closes the connection
- * @param {(detail?: string) => void} onWaiting
- * @returns {AsyncGenerator<Term, never>}
+ * The grant of a session may be on its way. Without this outcome, the server would take the close for a crash.
+ * @param {Exchange} connection
  */
-async function* readTerms(server, options, signal, onWaiting) {
-  let asked = performance.now();
+const withdrawal = ({ session, isOpen }) => (session && isOpen ? { instance: session, outcome: "stopped" } : undefined);
+
+/**
+ * Ends a request that has led to no work. It never rejects.
+ * @param {Server} server
+ * @param {Exchange} connection
+ */
+async function hangUp(server, connection) {
+  const body = withdrawal(connection);
+  if (body) await server.post("outcome", body, DEADLINE_MS).catch(() => {});
+  connection.close();
+}
+
+/**
+ * @param {Server} server
+ * @param {Exchange} connection
+ * @param {(detail?: string) => void} onWaiting
+ * @returns {AsyncGenerator<Term, void>}
+ */
+async function* readTerms(server, connection, onWaiting) {
+  let asked = Infinity;
   let rest = "";
-  // Nothing is sent while the caller blocks the event loop. If that time counted, each term would be shorter by as much.
-  const reply = await server.post("lead", options, signal, () => (asked = performance.now()));
-  for await (const part of reply.setEncoding("utf8").iterator({ destroyOnReturn: false })) {
+  for (let part; (part = await server.read(connection)); ) {
     const lines = (rest + part).split("\n");
     rest = lines.pop() ?? "";
     for (const json of lines) {
       const line = server.parse(json, ["event"]);
-      if (line.event === "ended") throw new LockError(line);
+      if (line.event === "ended") {
+        connection.isOpen = false;
+        throw new LockError(line);
+      }
       if (line.event === "waiting") onWaiting(line.detail);
       if (line.event === "leading" || line.event === "stopping") {
         // We may read this line late, so count the time from the request.
-        asked = Math.min(asked, performance.now() - line.sent_ms);
+        asked = Math.min(asked, connection.asked, performance.now() - line.sent_ms);
         const { token, instance, progress_ms: progressMs } = line;
-        yield { token, until: asked + line.sent_ms + line.valid_ms, stopping: line.event === "stopping", instance, progressMs };
+        const until = asked + line.sent_ms + line.valid_ms;
+        yield { token, until, stopping: line.event === "stopping", isSession: line.session === true, instance, progressMs };
       }
     }
   }
-  throw new Error("the connection has ended");
 }
 
 module.exports = { RETRY_PAUSE_MS, compete, lead };

@@ -1,26 +1,32 @@
-// Follows the server's lines while you lead. Closing the connection releases the lock, so only `release` does that.
+// Follows the server's lines while you lead. An outcome or a close of the connection releases the lock, so only `finish` does either.
 
 "use strict";
 
 /** @import * as api from "./api.js" */
+/** @import { Exchange } from "./exchange.js" */
 /** @import { Reports } from "./reports.js" */
 /** @import { Kind } from "./server.js" */
-const { events } = require("./builtins.js");
-const { attempt, isAbortOf, typeOf } = require("./errors.js");
+const { isAbortOf, typeOf } = require("./errors.js");
+const { DEADLINE_MS } = require("./exit.js");
 const { isInsideWorkOf } = require("./nesting.js");
 const { INTERRUPTED, LONGEST_TIMER_MS } = require("./reports.js");
-const { onAbort } = require("./signals.js");
+const { LazyController, onAbort } = require("./signals.js");
 
-/** @typedef {api.Grant & {stopping: boolean, instance: string, progressMs?: number}} Term */
+/** @typedef {api.Grant & {stopping: boolean, isSession: boolean, instance: string, progressMs?: number}} Term */
 
 /** @implements {api.Leadership} */
 class Leadership {
-  #stopping = new AbortController();
-  #lost = new AbortController();
-  stopping = this.#stopping.signal;
-  lost = this.#lost.signal;
+  /** `{ ...leadership }` copies only the getters of the object itself. All objects share the functions, or V8 would slow each of them down. */
+  static #SIGNALS = Object.fromEntries(
+    ["stopping", "lost"].map((name) => [name, { ...Object.getOwnPropertyDescriptor(this.prototype, name), enumerable: true }]),
+  );
+
+  #stopping = new LazyController();
+  #lost = new LazyController();
+  /** @type {PromiseWithResolvers<void>} */
+  #ended = Promise.withResolvers();
   /** Resolves when the lock is lost or released. */
-  ended = new Promise((resolve) => onAbort(this.#lost.signal, () => resolve(undefined)));
+  ended = this.#ended.promise;
   /** How the work has ended, if it did so by itself. @type {"failed" | "returned" | undefined} */
   ending = undefined;
   /** Whether the lock was lost before the work ended. */
@@ -37,6 +43,10 @@ class Leadership {
   #until;
   #connection;
   #reports;
+  #isSession;
+  #ignoreShutdown;
+  /** Resolves when the reply has ended. */
+  #following;
   /** @type {Promise<void> | undefined} */
   #released;
   /** @type {NodeJS.Timeout | undefined} */
@@ -46,7 +56,7 @@ class Leadership {
    * @param {string} stream
    * @param {Term} first
    * @param {AsyncIterable<Term>} terms
-   * @param {AbortController} connection
+   * @param {Exchange} connection
    * @param {Reports} reports
    * @param {AbortSignal} [shutdown]
    * @param {Kind} [kind]
@@ -60,28 +70,38 @@ class Leadership {
     this.#connection = connection;
     this.#reports = reports;
     this.#excusesStop = kind !== undefined;
-    // The work may pass these to any number of calls. Node.js refuses the signals of jsdom, which have no limit.
-    attempt(() => events.setMaxListeners(0, this.stopping, this.lost), undefined);
+    this.#isSession = first.isSession;
     // A job that has not seen the shutdown, and returns, has finished.
-    const ignoreShutdown = onAbort(shutdown, () => (kind === "job" ? this.#stopping.abort() : this.#askToStop()));
-    onAbort(this.lost, ignoreShutdown);
+    this.#ignoreShutdown = onAbort(shutdown, () => (kind === "job" ? this.#stopping.abort() : this.#askToStop()));
     // Only the job itself can know that it is done. An exit from elsewhere, such as a signal handler, cuts it short.
     if (kind === "job") reports.isInterruptedByExit = (code) => code !== 0 || shutdown?.aborted || !isInsideWorkOf(this);
-    // `{ ...leadership }` would leave out a getter of the class.
-    Object.defineProperties(this, { stopping: { get: () => this.#revealStopping() }, lost: { get: () => this.#revealLost() } });
+    // The outcome of a session releases its lock, while the program's other listeners for the exit may still run.
+    if (first.isSession) reports.beforeExit = () => this.#end();
+    Object.defineProperties(this, Leadership.#SIGNALS);
     this.#watchDeadline();
-    this.#follow(terms).catch((error) => this.#lose(error));
+    this.#following = this.#follow(terms).catch((error) => this.#lose(error));
+  }
+
+  get stopping() {
+    this.hasAsked = true;
+    this.#excusesStop = false;
+    return this.#stopping.signal;
+  }
+
+  get lost() {
+    this.hasAsked = true;
+    return this.#lost.signal;
   }
 
   isValid() {
     this.hasAsked = true;
-    if (this.#stopping.signal.aborted) this.#excusesStop = false;
+    if (this.#stopping.aborted) this.#excusesStop = false;
     return this.isUndisturbed();
   }
 
   /** Whether nothing can have cut the work short. Unlike `isValid`, this is not for the work. */
   isUndisturbed() {
-    return (this.#excusesStop || !this.#stopping.signal.aborted) && this.timeLeft() > 0;
+    return (this.#excusesStop || !this.#stopping.aborted) && this.timeLeft() > 0;
   }
 
   remaining() {
@@ -91,7 +111,7 @@ class Leadership {
 
   /** Unlike `remaining`, this is not for the work. */
   timeLeft() {
-    return this.#lost.signal.aborted ? 0 : Math.max(0, this.#until - performance.now());
+    return this.#lost.aborted ? 0 : Math.max(0, this.#until - performance.now());
   }
 
   progress() {
@@ -143,10 +163,17 @@ class Leadership {
       // No replica repeats this run. After a request from the server alone, only the server knows whether that is a failure.
       if (this.#kind === "job" && !this.ending && this.#shutdown?.aborted) this.#reports.fail(INTERRUPTED);
       this.#reports.settle(this.ending === "returned" ? outcome : "stopped");
-      this.#released = this.#reports.end().then(() => this.#connection.abort());
+      this.#released = this.#letGo();
       this.#end();
     }
     return this.#released;
+  }
+
+  async #letGo() {
+    if (this.#isSession) this.#connection.limit(DEADLINE_MS);
+    // The server ends the reply of a session after its outcome. The next request can then use that connection.
+    if ((await this.#reports.end()) && this.#isSession) await this.#following;
+    this.#connection.close();
   }
 
   /** @param {AsyncIterable<Term>} terms */
@@ -157,17 +184,7 @@ class Leadership {
       this.#watchDeadline();
       if (stopping) this.#stopping.abort();
     }
-  }
-
-  #revealLost() {
-    this.hasAsked = true;
-    return this.#lost.signal;
-  }
-
-  #revealStopping() {
-    this.hasAsked = true;
-    this.#excusesStop = false;
-    return this.#stopping.signal;
+    this.#lose("the connection has ended");
   }
 
   /** For a request that counts even if the work never looks at its leadership. */
@@ -185,12 +202,14 @@ class Leadership {
 
   /** @param {unknown} reason */
   #lose(reason) {
-    if (!this.#lost.signal.aborted) process.emitWarning(`no longer leading ${JSON.stringify(this.#stream)}: ${reason}`, "Leasewarden");
+    if (!this.#lost.aborted) process.emitWarning(`no longer leading ${JSON.stringify(this.#stream)}: ${reason}`, "Leasewarden");
     this.#end();
   }
 
   #end() {
     clearTimeout(this.#timer);
+    this.#ignoreShutdown();
+    this.#ended.resolve();
     this.#lost.abort();
     this.#stopping.abort();
   }

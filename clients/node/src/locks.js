@@ -3,7 +3,6 @@
 "use strict";
 
 /** @import * as api from "./api.js" */
-const { text } = require("./builtins.js").consumers;
 const { checkOptions } = require("./options.js");
 const { Server } = require("./server.js");
 
@@ -15,8 +14,8 @@ const hold = (action) => async (stream, instance, options) => {
   const { ttlMs, url } = checkOptions(action, options);
   const server = new Server(url, stream);
   const sent = performance.now(); // count the time from before the request
-  const reply = await server.post(action, { instance, ttl_ms: ttlMs }, AbortSignal.timeout(TIMEOUT_MS));
-  const { token, valid_ms } = server.parse(await text(reply), ["token", "valid_ms"]);
+  const reply = await server.post(action, { instance, ttl_ms: ttlMs }, TIMEOUT_MS);
+  const { token, valid_ms } = server.parse(reply, ["token", "valid_ms"]);
   return { token, until: sent + valid_ms };
 };
 
@@ -28,7 +27,7 @@ const renew = hold("renew");
 /** @type {typeof api.release} */
 async function release(stream, instance, options) {
   const { url } = checkOptions("release", options);
-  await text(await new Server(url, stream).post("release", { instance }, AbortSignal.timeout(TIMEOUT_MS)));
+  await new Server(url, stream).post("release", { instance }, TIMEOUT_MS);
 }
 
 module.exports = { acquire, release, renew };

@@ -2,15 +2,12 @@
 
 "use strict";
 
-const { spawnSync } = require("./builtins.js").childProcess;
-const { text } = require("./builtins.js").consumers;
-const { LockError, Server } = require("./server.js");
+/** @import { Server } from "./server.js" */
+const { DEADLINE_MS, reportAtExit } = require("./exit.js");
+const { LockError } = require("./server.js");
 
 /** @typedef {{outcome: string, message?: string}} Outcome */
 
-const DEADLINE_MS = 2000;
-// On a busy machine, the start of the process that sends the outcome may take longer than its request.
-const EXIT_DEADLINE_MS = 10000;
 // A longer timer would fire at once.
 const LONGEST_TIMER_MS = 2 ** 31 - 1;
 // The server keeps 256 bytes. It would refuse a large body, and the outcome with it.
@@ -18,20 +15,10 @@ const MESSAGE_MAX = 300;
 // An exit with one of these is no failure, unless it cuts a job short. Handlers of SIGINT and SIGTERM use the last two.
 const CLEAN_EXITS = [0, 130, 143];
 const INTERRUPTED = "interrupted by a shutdown";
-// Sends the request that it reads from its input, where `ps` cannot see the bearer token.
-const SENDER = `
-  const [url, options, body] = JSON.parse(require("fs").readFileSync(0, "utf8"));
-  require(url.split(":")[0]).request(url, { ...options, signal: AbortSignal.timeout(${DEADLINE_MS}) }, (reply) => reply.resume()).end(body);`;
 
 /** The reports of one leadership. */
 class Reports {
-  /** Those whose outcome the server does not have yet. @type {Set<Reports>} */
-  static #open = new Set();
-  /** @param {number} code */
-  static #onExit = (code) => Reports.#open.forEach((reports) => reports.#endAtExit(code));
-
-  #url;
-  #stream;
+  #server;
   #instance;
   #pauseMs;
   #progressAt = 0;
@@ -39,17 +26,18 @@ class Reports {
   #isPausing = true;
   /** @type {Outcome | undefined} */
   #outcome;
+  /** Set from the begin of the work until the server has its outcome. @type {(() => void) | undefined} */
+  #ignoreExit;
   /** Whether an exit with this clean code would cut a job short. @type {(code: number) => boolean} */
   isInterruptedByExit = () => false;
+  beforeExit = () => {};
 
   /**
-   * @param {string | undefined} url
-   * @param {string} stream
+   * @param {Server} server
    * @param {{instance: string, progressMs?: number}} first
    */
-  constructor(url, stream, { instance, progressMs }) {
-    this.#url = url;
-    this.#stream = stream;
+  constructor(server, { instance, progressMs }) {
+    this.#server = server;
     this.#instance = instance;
     this.#pauseMs = progressMs;
   }
@@ -57,11 +45,11 @@ class Reports {
   /**
    * From now on, the server takes a close without an outcome for a crash.
    * @param {number} remainingMs
+   * @param {boolean} isSession whether the server has done so since the grant
    */
-  async begin(remainingMs) {
-    if (!Reports.#open.size) process.on("exit", Reports.#onExit);
-    Reports.#open.add(this);
-    await this.#send("progress", {}, Math.min(DEADLINE_MS, Math.ceil(remainingMs / 4)));
+  async begin(remainingMs, isSession) {
+    this.#ignoreExit = reportAtExit(this.#server, (code) => this.#outcomeAtExit(code));
+    if (!isSession) await this.#send("progress", {}, Math.min(DEADLINE_MS, Math.ceil(remainingMs / 4)));
     this.#pause();
   }
 
@@ -95,37 +83,28 @@ class Reports {
     this.#outcome ??= { outcome };
   }
 
+  /** Returns whether the server has accepted the outcome. */
   async end() {
-    if (!Reports.#open.has(this)) return;
-    await this.#send("outcome", { ...this.#outcome });
-    Reports.#open.delete(this);
-    if (!Reports.#open.size) process.off("exit", Reports.#onExit);
+    const answer = await this.#send("outcome", { ...this.#outcome });
+    this.#ignoreExit?.();
+    this.#ignoreExit = undefined;
+    return answer === "accepted";
   }
 
-  /**
-   * After `process.exit`, nothing asynchronous runs. Without this, a job that ends that way would look like a crash.
-   * @param {number} code
-   */
-  #endAtExit(code) {
+  /** @param {number} code */
+  #outcomeAtExit(code) {
     if (!CLEAN_EXITS.includes(code)) {
       if (!this.#outcome || this.#outcome.outcome === "unknown") this.fail(`exit code ${code}`);
     } else if (!this.#outcome && this.isInterruptedByExit(code)) {
       this.fail(INTERRUPTED);
     }
     this.settle("unknown");
-    try {
-      const server = new Server(this.#url, this.#stream);
-      const body = JSON.stringify({ instance: this.#instance, ...this.#outcome });
-      const input = JSON.stringify([server.url, server.options("outcome"), body]);
-      const env = { ...process.env, NODE_OPTIONS: "" };
-      spawnSync(process.execPath, ["--eval", SENDER], { input, env, timeout: EXIT_DEADLINE_MS, killSignal: "SIGKILL" });
-    } catch {
-      // The exit code must stay that of the program.
-    }
+    this.beforeExit();
+    return { instance: this.#instance, ...this.#outcome };
   }
 
   #pause() {
-    if (this.#pauseMs === undefined || !Reports.#open.has(this)) return;
+    if (this.#pauseMs === undefined || !this.#ignoreExit) return;
     const resume = () => {
       this.#isPausing = false;
       if (this.#hasProgress) void this.#relay();
@@ -134,29 +113,28 @@ class Reports {
   }
 
   async #relay() {
-    if (!Reports.#open.has(this)) return;
+    if (!this.#ignoreExit) return;
     this.#isPausing = true;
     this.#hasProgress = false;
-    if (!(await this.#send("progress", { age_ms: Math.round(performance.now() - this.#progressAt) }))) this.#hasProgress = true;
+    const answer = await this.#send("progress", { age_ms: Math.round(performance.now() - this.#progressAt) });
+    if (answer === "failed") this.#hasProgress = true;
     this.#pause();
   }
 
   /**
-   * Returns false if another try may succeed.
    * @param {string} action
    * @param {object} body
    */
   async #send(action, body, limitMs = DEADLINE_MS) {
     try {
-      const server = new Server(this.#url, this.#stream);
-      await text(await server.post(action, { instance: this.#instance, ...body }, AbortSignal.timeout(limitMs)));
+      await this.#server.post(action, { instance: this.#instance, ...body }, limitMs);
+      return "accepted";
     } catch (error) {
       // The leadership is over.
-      if (error instanceof LockError && error.status === 409) return true;
-      process.emitWarning(`cannot report the ${action} of ${JSON.stringify(this.#stream)}: ${error}`, "Leasewarden");
-      return false;
+      if (error instanceof LockError && error.status === 409) return "late";
+      process.emitWarning(`cannot report the ${action} of ${JSON.stringify(this.#server.stream)}: ${error}`, "Leasewarden");
+      return "failed";
     }
-    return true;
   }
 }
 

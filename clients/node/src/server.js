@@ -3,8 +3,8 @@
 "use strict";
 
 /** @import * as api from "./api.js" */
-/** @import { IncomingMessage } from "node:http" */
-const { consumers, fs, http, https } = require("./builtins.js");
+const { fs } = require("./builtins.js");
+const { Exchange } = require("./exchange.js");
 
 /** The kind of work that ends by itself. A service has none. @typedef {"job" | "lock"} Kind */
 
@@ -20,66 +20,80 @@ class LockError extends Error {
   }
 }
 
-/**
- * Returns the server's origin, and the path of the stream.
- * @param {string | undefined} url
- * @param {string} stream
- */
-function checkTarget(url, stream) {
-  if (typeof stream !== "string") throw new TypeError(`the stream's name must be a string, but is ${stream}`);
-  const address = (url ?? (process.env.LEASEWARDEN_URL || "http://127.0.0.1:7070")).trim();
-  const [, scheme = "http://", host = "", path = ""] = ADDRESS.exec(address) ?? [];
+/** @param {string} address */
+function parseAddress(address) {
+  const [, scheme = "http://", host = "", path = ""] = ADDRESS.exec(address.trim()) ?? [];
   const origin = scheme.toLowerCase() + host;
-  if (!URL.canParse(origin)) throw new TypeError("the server's address (LEASEWARDEN_URL) must look like http://127.0.0.1:7070");
-  return [origin, `${path.replace(/\/+$/, "")}/v1/streams/${encodeURIComponent(stream)}`];
+  const url = URL.parse(origin);
+  if (!url) throw new TypeError("the server's address (LEASEWARDEN_URL) must look like http://127.0.0.1:7070");
+  return { address, origin, protocol: url.protocol, hostname: url.hostname.replace(/^\[|\]$/g, ""), port: url.port, path: path.replace(/\/+$/, "") };
 }
 
-/** The requests for one stream, with the bearer token as it is now. */
+/** Most programs have only one address. @type {ReturnType<typeof parseAddress> | undefined} */
+let latest;
+
+/** The requests for one stream. */
 class Server {
   url;
+  stream;
+  #address;
   #path;
-  /** @type {Record<string, string>} */
-  #headers = { "content-type": "application/json" };
 
   /**
    * @param {string | undefined} url
    * @param {string} stream
+   */
+  constructor(url, stream) {
+    if (typeof stream !== "string") throw new TypeError(`the stream's name must be a string, but is ${stream}`);
+    const address = url ?? (process.env.LEASEWARDEN_URL || "http://127.0.0.1:7070");
+    this.#address = latest = latest?.address === address ? latest : parseAddress(address);
+    this.#path = `${latest.path}/v1/streams/${encodeURIComponent(stream)}`;
+    this.url = latest.origin;
+    this.stream = stream;
+  }
+
+  /**
+   * The options of a request, with the bearer token as it is now.
+   * @param {string} action
    * @param {Kind | "nested"} [kind]
    */
-  constructor(url, stream, kind) {
-    [this.url, this.#path] = checkTarget(url, stream);
-    if (kind) this.#headers["leasewarden-kind"] = kind;
+  options(action, kind) {
+    /** @type {Record<string, string>} */
+    const headers = { "content-type": "application/json" };
+    if (action === "lead") headers["leasewarden-reports"] = "outcome";
+    if (kind) headers["leasewarden-kind"] = kind;
     const file = process.env.LEASEWARDEN_TOKEN_FILE;
     if (file) {
       const token = fs.readFileSync(file, "utf8").trim();
       if (!/^[ -~]+$/.test(token)) throw new TypeError(`the token file ${file} must have one line of ASCII text`);
-      this.#headers.authorization = `Bearer ${token}`;
+      headers.authorization = `Bearer ${token}`;
     }
-  }
-
-  /** @param {string} action */
-  options(action) {
-    const headers = action === "lead" ? { ...this.#headers, "leasewarden-reports": "outcome" } : this.#headers;
-    return { method: "POST", path: `${this.#path}/${action}`, headers, agent: false };
+    const { protocol, hostname, port } = this.#address;
+    return { protocol, hostname, port, method: "POST", path: `${this.#path}/${action}`, headers };
   }
 
   /**
+   * Returns the whole reply, or throws its refusal.
    * @param {string} action
    * @param {object} body
-   * @param {AbortSignal} signal closes the connection
-   * @param {() => void} [onConnect] runs before the first byte is sent
+   * @param {number} limitMs
    */
-  async post(action, body, signal, onConnect = () => {}) {
-    const { request } = this.url.startsWith("https:") ? https : http;
-    const options = { ...this.options(action), signal };
-    /** @type {IncomingMessage} */
-    const reply = await new Promise((resolve, reject) => {
-      const sent = request(this.url, options, resolve).on("error", reject);
-      sent.once("socket", (socket) => socket.prependOnceListener("connect", onConnect)).end(JSON.stringify(body));
-    });
-    const status = Number(reply.statusCode);
-    if (status < 300) return reply;
-    throw new LockError(this.parse(await consumers.text(reply), ["status", "code", "detail"], status));
+  async post(action, body, limitMs) {
+    const exchange = new Exchange(this.options(action), JSON.stringify(body), false);
+    exchange.limit(limitMs);
+    let text = "";
+    for (let part; (part = await this.read(exchange)); ) text += part;
+    return text;
+  }
+
+  /**
+   * Returns the next part of a reply, or throws its refusal.
+   * @param {Exchange} exchange
+   */
+  async read(exchange) {
+    const text = await exchange.read();
+    if (exchange.status < 300) return text;
+    throw new LockError(this.parse(text, ["status", "code", "detail"], exchange.status));
   }
 
   /**
@@ -101,4 +115,3 @@ class Server {
 
 exports.LockError = LockError;
 exports.Server = Server;
-exports.checkTarget = checkTarget;

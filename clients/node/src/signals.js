@@ -2,6 +2,9 @@
 
 "use strict";
 
+const { events } = require("./builtins.js");
+const { attempt } = require("./errors.js");
+
 /** @type {WeakMap<AbortSignal, {actions: Set<() => void>, listener: () => void}>} */
 const shared = new WeakMap();
 
@@ -49,4 +52,27 @@ function pause(ms, signal) {
   });
 }
 
-module.exports = { onAbort, pause };
+/** An AbortController whose signal is made on demand. Most work under a plain lock uses none, and each abort creates a costly error. */
+class LazyController {
+  aborted = false;
+  /** @type {AbortController | undefined} */
+  #controller;
+
+  get signal() {
+    if (!this.#controller) {
+      const { signal } = (this.#controller = new AbortController());
+      // The work may pass it to any number of calls. Node.js refuses the signals of jsdom, which have no limit.
+      attempt(() => events.setMaxListeners(0, signal), undefined);
+      if (this.aborted) this.#controller.abort();
+    }
+    return this.#controller.signal;
+  }
+
+  abort() {
+    if (this.aborted) return;
+    this.aborted = true;
+    this.#controller?.abort();
+  }
+}
+
+module.exports = { LazyController, onAbort, pause };

@@ -9,7 +9,7 @@ const { RETRY_PAUSE_MS, compete } = require("./lead.js");
 const { isInside, tracked } = require("./nesting.js");
 const { checkOptions, checkWork, warnOnce } = require("./options.js");
 const { completed } = require("./results.js");
-const { LockError, checkTarget } = require("./server.js");
+const { LockError, Server } = require("./server.js");
 const { pause } = require("./signals.js");
 
 const LONGEST_PAUSE_MS = 60000;
@@ -76,7 +76,7 @@ async function leadUntilShutdown(stream, work, given) {
   checkWork(work);
   const options = checkOptions("leadUntilShutdown", given);
   const { signal, restart } = options;
-  checkTarget(options.url, stream);
+  new Server(options.url, stream); // throws for a wrong name or address
   const name = JSON.stringify(stream);
   const turn = completed(stream, options.ttlMs, work);
   let nextTurn = options.minHoldMs ? turn : refusingEarlyReturn(name, turn);

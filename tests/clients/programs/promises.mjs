@@ -1,11 +1,12 @@
 // The promises of the client for Node.js. See ../promises.rs.
 
 import assert from "node:assert/strict";
-import { getEventListeners, getMaxListeners, once } from "node:events";
-import { get } from "node:http";
+import { spawn } from "node:child_process";
+import { getEventListeners, getMaxListeners, on, once } from "node:events";
+import { createServer, get } from "node:http";
 import { text } from "node:stream/consumers";
 import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promises";
-import { LockError, lead, leadOnce, leadUntilShutdown, runJob, withLock } from "leasewarden";
+import { LockError, acquire, lead, leadOnce, leadUntilShutdown, runJob, withLock } from "leasewarden";
 
 const url = String(process.env.LEASEWARDEN_URL);
 /** @type {string[]} */
@@ -47,6 +48,26 @@ async function stopUnseen(stream, leadership) {
   await ask(stream, "extend");
   while (leadership.remaining() <= 600000) await sleep(10);
 }
+
+/** A server that keeps its connections, unlike the stub. The caller answers each request. */
+async function scripted() {
+  const server = createServer({ keepAliveTimeout: 0 });
+  const requests = on(server, "request");
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  return {
+    url: `127.0.0.1:${Object(server.address()).port}`,
+    /** @param {string} action */
+    async next(action) {
+      /** @type {[import("node:http").IncomingMessage, import("node:http").ServerResponse]} */
+      const [request, reply] = Object((await requests.next()).value);
+      assert(request.url?.endsWith(`/${action}`), request.url);
+      return { reply, socket: request.socket, session: request.headers["leasewarden-session"], body: JSON.parse(await text(request)) };
+    },
+    [Symbol.dispose]: () => server.close().closeAllConnections(),
+  };
+}
+
+const GRANT = `${JSON.stringify({ event: "leading", session: true, instance: "me", token: 7, sent_ms: 0, valid_ms: 600000 })}\n`;
 
 /** Each gets its name as the stream. @type {Record<string, (stream: string) => Promise<void>>} */
 const promises = {
@@ -263,6 +284,62 @@ const promises = {
     process.env.LEASEWARDEN_URL = url;
     await assert.rejects(lead(stream, { url: "" }), /must look like/);
     assert.equal(await ask(stream, "bodies"), "ttl_ms=15000,min_hold_ms=3000 ttl_ms=60000 watchdog_ms=2000,");
+  },
+
+  async only_a_request_on_a_kept_connection_is_repeated_and_only_once(stream) {
+    using server = await scripted();
+    const take = () => acquire(stream, "me", { url: server.url });
+    /** @type {(status: number, code: string) => (reply: import("node:http").ServerResponse) => void} */
+    const refusal = (status, code) => (reply) => reply.writeHead(status).end(JSON.stringify({ status, code, detail: code }));
+    /** @type {[(reply: import("node:http").ServerResponse) => void, string][]} */
+    const faults = [[(reply) => reply.destroy(), "ECONNRESET"], [refusal(421, "bad-request"), "bad-request"], [refusal(503, "stopping"), "stopping"]];
+    for (const [fail, code] of faults) {
+      const calls = [take(), take()];
+      const kept = [await server.next("acquire"), await server.next("acquire")];
+      for (const { reply } of kept) reply.end(GRANT);
+      await Promise.all(calls);
+      const refused = assert.rejects(take(), { code });
+      fail((await server.next("acquire")).reply);
+      const { reply, socket } = await server.next("acquire");
+      assert(kept.every((each) => each.socket !== socket));
+      fail(reply.setHeader("connection", "close"));
+      await refused;
+    }
+    await logged("Leasewarden", 0);
+  },
+
+  async a_session_is_closed_if_its_outcome_is_refused_or_its_reply_never_ends(stream) {
+    for (const status of [409, 204]) {
+      using server = await scripted();
+      const call = withLock(stream, () => "done", { url: server.url });
+      const { reply, socket } = await server.next("lead");
+      const closed = once(socket, "close");
+      reply.write(GRANT);
+      (await server.next("outcome")).reply.writeHead(status).end(JSON.stringify({ status, code: "not-held", detail: "" }));
+      assert.equal(await call, "done");
+      await closed;
+    }
+    await logged("no longer leading", 0);
+  },
+
+  async an_exit_withdraws_a_session_that_waits_and_ends_one_that_leads(stream) {
+    using server = await scripted();
+    const program = `import { withLock } from "leasewarden";
+      withLock("${stream}", (held) => new Promise(() => {
+        process.on("exit", () => held.isValid() || (process.exitCode = 7));
+        withLock("inner", () => {});
+      }));
+      process.stdin.on("data", () => process.exit(0));`;
+    const env = { ...process.env, LEASEWARDEN_URL: server.url };
+    const child = spawn(process.execPath, ["--input-type=module", "--eval", program], { env, cwd: import.meta.dirname });
+    const exited = once(child, "exit");
+    (await server.next("lead")).reply.write(GRANT);
+    const { session } = await server.next("lead");
+    child.stdin.write("\n");
+    const outcomes = [await server.next("outcome"), await server.next("outcome")];
+    for (const { reply } of outcomes) reply.end();
+    assert.deepEqual(Object.fromEntries(outcomes.map(({ body }) => [body.instance, body.outcome])), { me: "unknown", [String(session)]: "stopped" });
+    assert.deepEqual(await exited, [7, null]);
   },
 
   async a_signal_ends_the_wait_with_its_reason() {
