@@ -23,6 +23,7 @@ const stillRuns = (value) => attempt(() => value instanceof childProcess.ChildPr
  */
 const completed = (stream, ttlMs, work) => async (leadership) => {
   const result = await work(leadership);
+  if (typeof result !== "object") return result;
   const lock = `the lock ${JSON.stringify(stream)}`;
   if (util.types.isGeneratorObject(result)) {
     throw leadership.refuse(`${lock} cannot cover the generator that its work returns. Iterate over it before you return`);
