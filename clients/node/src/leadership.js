@@ -75,8 +75,6 @@ class Leadership {
     this.#ignoreShutdown = onAbort(shutdown, () => (kind === "job" ? this.#stopping.abort() : this.#askToStop()));
     // Only the job itself can know that it is done. An exit from elsewhere, such as a signal handler, cuts it short.
     if (kind === "job") reports.isInterruptedByExit = (code) => code !== 0 || shutdown?.aborted || !isInsideWorkOf(this);
-    // The outcome of a session releases its lock, while the program's other listeners for the exit may still run.
-    if (first.isSession) reports.beforeExit = () => this.#end();
     Object.defineProperties(this, Leadership.#SIGNALS);
     this.#watchDeadline();
     this.#following = this.#follow(terms).catch((error) => this.#lose(error));

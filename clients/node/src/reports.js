@@ -30,7 +30,6 @@ class Reports {
   #ignoreExit;
   /** Whether an exit with this clean code would cut a job short. @type {(code: number) => boolean} */
   isInterruptedByExit = () => false;
-  beforeExit = () => {};
 
   /**
    * @param {Server} server
@@ -48,7 +47,7 @@ class Reports {
    * @param {boolean} isSession whether the server has done so since the grant
    */
   async begin(remainingMs, isSession) {
-    this.#ignoreExit = reportAtExit(this.#server, (code) => this.#outcomeAtExit(code));
+    this.#ignoreExit = reportAtExit(this.#server, (code) => this.#outcomeAtExit(code, isSession));
     if (!isSession) await this.#send("progress", {}, Math.min(DEADLINE_MS, Math.ceil(remainingMs / 4)));
     this.#pause();
   }
@@ -91,16 +90,19 @@ class Reports {
     return answer === "accepted";
   }
 
-  /** @param {number} code */
-  #outcomeAtExit(code) {
+  /**
+   * @param {number} code
+   * @param {boolean} isSession
+   */
+  #outcomeAtExit(code, isSession) {
     if (!CLEAN_EXITS.includes(code)) {
       if (!this.#outcome || this.#outcome.outcome === "unknown") this.fail(`exit code ${code}`);
     } else if (!this.#outcome && this.isInterruptedByExit(code)) {
       this.fail(INTERRUPTED);
     }
     this.settle("unknown");
-    this.beforeExit();
-    return { instance: this.#instance, ...this.#outcome };
+    // Worker threads and other listeners for the exit may still run, so only the end of the process may release the lock.
+    return { instance: this.#instance, ...this.#outcome, release: isSession ? false : undefined };
   }
 
   #pause() {

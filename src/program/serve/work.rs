@@ -187,6 +187,8 @@ pub(super) struct Report {
     outcome: WorkOutcome,
     /// Why the work has failed. Everybody who may read the lock can read this. It is cut after 256 bytes.
     message: Option<String>,
+    /// In a session: false keeps the lock until you close the connection, as a process may want that is about to exit. Default: true.
+    release: Option<bool>,
 }
 
 impl App {
@@ -260,7 +262,7 @@ pub(super) async fn outcome(
         if !matches!(work.ending, Some(Ending::Failed(_))) {
             work.ending = Some(ending);
         }
-        if work.options.has_session {
+        if work.options.has_session && report.release != Some(false) {
             work.done.cancel();
         }
     })

@@ -322,11 +322,11 @@ const promises = {
     await logged("no longer leading", 0);
   },
 
-  async an_exit_withdraws_a_session_that_waits_and_ends_one_that_leads(stream) {
+  async an_exit_withdraws_a_session_that_waits_and_keeps_the_lock_of_one_that_leads(stream) {
     using server = await scripted();
     const program = `import { withLock } from "leasewarden";
       withLock("${stream}", (held) => new Promise(() => {
-        process.on("exit", () => held.isValid() || (process.exitCode = 7));
+        process.on("exit", () => held.isValid() && (process.exitCode = 7));
         withLock("inner", () => {});
       }));
       process.stdin.on("data", () => process.exit(0));`;
@@ -339,6 +339,7 @@ const promises = {
     const outcomes = [await server.next("outcome"), await server.next("outcome")];
     for (const { reply } of outcomes) reply.end();
     assert.deepEqual(Object.fromEntries(outcomes.map(({ body }) => [body.instance, body.outcome])), { me: "unknown", [String(session)]: "stopped" });
+    assert.equal(outcomes.find(({ body }) => body.instance === "me")?.body.release, false);
     assert.deepEqual(await exited, [7, null]);
   },
 

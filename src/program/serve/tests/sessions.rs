@@ -76,6 +76,20 @@ async fn a_close_after_the_grant_is_a_crash_unless_the_client_has_given_up() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_outcome_can_leave_the_release_to_the_close() {
+    let store = Store::new();
+    let server = Server::new(store.clone());
+    let mut reply = server.open(NAME, "lock", json!({})).await;
+    let instance = reply.next().await["instance"].take();
+    let outcome = json!({"instance": instance, "outcome": "finished", "release": false});
+    server.post("outcome", outcome).await;
+    assert_eq!(reply.next().await["event"], "leading");
+    drop(reply);
+    sleep(secs(1.0)).await;
+    assert_eq!(store.end(), (Some(Finished), None));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_client_that_gives_up_its_wait_never_gets_the_lock() {
     let server = Server::new(Store::new());
     let holder = server.hold("orders", client::Work::Lock).await;
