@@ -84,7 +84,7 @@ install() { # language, folder
             mv leasewarden-*.jar leasewarden.jar
             javac=(javac --release 25 -Xlint:all -Werror -encoding UTF-8)
             "${javac[@]}" -cp leasewarden.jar -d client Client.java
-            [ -n "$release" ] || "${javac[@]}" -cp leasewarden.jar -d client Endings.java Mix.java Replica.java
+            [ -n "$release" ] || "${javac[@]}" -cp leasewarden.jar -d client Endings.java Kept.java Mix.java Replica.java
             "${javac[@]}" -cp "leasewarden.jar:libraries/*" -sourcepath "$work/java/src/stand-ins" -d adapters Contract.java
             [ -n "$release" ] || "${javac[@]}" -cp "leasewarden.jar:libraries/*" -d adapters Mistakes.java Promises.java ShedLockJob.java
             ;;

@@ -1,10 +1,12 @@
 import static dev.leasewarden.LeadOptions.defaults;
 import static java.time.Duration.ofSeconds;
 
+import com.sun.net.httpserver.HttpServer;
 import dev.leasewarden.LeadOptions;
 import dev.leasewarden.Leasewarden;
 import dev.leasewarden.ShedLockProvider;
 import java.io.IOException;
+import java.lang.management.ManagementFactory;
 import java.net.InetSocketAddress;
 import java.net.Proxy;
 import java.net.Socket;
@@ -18,6 +20,7 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.ForkJoinPool;
 import java.util.concurrent.FutureTask;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
@@ -136,10 +139,16 @@ final class Promises {
         });
         promise("any other stop interrupts", Promises::anyOtherStopInterrupts);
         promise("a lock outlasts the refusals of a stopping server", (client, stream) -> {
-            client.runWithLock("restarts", defaults().waitAtMost(ofSeconds(600)), leadership -> {});
+            try (var earlier = client.lead(stream)) {
+                client.runWithLock("restarts", defaults().waitAtMost(ofSeconds(600)), leadership -> {});
+                // The client has given up its kept connections, but still reads this one.
+                stopUnseen(stream, earlier);
+            }
             assert ask("restarts", "kinds").equals("lock,lock,lock,");
         });
         promise("a thread cannot wait for its own lock", Promises::threadCannotWaitForItsOwnLock);
+        promise("a short lock needs neither a new thread nor the common pool", Promises::shortLockNeedsNoThread);
+        promise("a request is repeated once on a new connection", Promises::requestIsRepeatedOnce);
         promise("l1 each caller has its own future", Promises::eachCallerHasItsOwnFuture);
         promise("fail asks only its own work to stop and close reports it", (client, stream) -> {
             try (var leadership = client.lead(stream); var other = client.lead(stream + 2)) {
@@ -248,6 +257,54 @@ final class Promises {
         client.runWithLock(stream, defaults(), again -> {});
     }
 
+    private static void shortLockNeedsNoThread(Leasewarden client, String stream) throws Exception {
+        var done = new CountDownLatch(1);
+        // The pool may have spare threads from earlier waits.
+        for (var left = ForkJoinPool.getCommonPoolParallelism() + ForkJoinPool.commonPool().getPoolSize(); left > 0; left--) {
+            ForkJoinPool.commonPool().submit(() -> done.await(1, TimeUnit.HOURS));
+        }
+        var before = ManagementFactory.getThreadMXBean().getTotalStartedThreadCount();
+        for (var left = 30; left > 0; left--) {
+            client.runWithLock(stream, defaults(), leadership -> {});
+        }
+        // A pause of the machine starts a few.
+        assert ManagementFactory.getThreadMXBean().getTotalStartedThreadCount() - before < 15;
+        assert SAID.size() < 15 : SAID;
+        done.countDown();
+    }
+
+    private static void requestIsRepeatedOnce(Leasewarden unused, String stream) throws Exception {
+        var faults = new CopyOnWriteArrayList<String>();
+        var ports = new CopyOnWriteArrayList<Integer>();
+        var server = HttpServer.create(new InetSocketAddress("127.0.0.1", 0), 0, "/", exchange -> {
+            try (exchange) {
+                exchange.getRequestBody().readAllBytes();
+                ports.add(exchange.getRemoteAddress().getPort());
+                var fault = faults.isEmpty() ? "409 held" : faults.removeFirst();
+                if (!fault.equals("closes")) {
+                    var words = fault.split(" ");
+                    exchange.sendResponseHeaders(Integer.parseInt(words[0]), 0);
+                    exchange.getResponseBody().write("{\"status\":%s,\"code\":\"%s\",\"detail\":\"%2$s\"}".formatted(words[0], words[1]).getBytes());
+                }
+            }
+        });
+        server.start();
+        var client = new Leasewarden("127.0.0.1:" + server.getAddress().getPort());
+        var once = defaults().waitAtMost(Duration.ZERO);
+        for (var call : List.<Call>of(() -> client.acquire(stream, "me", ofSeconds(5)), () -> client.runWithLock(stream, once, held -> {}))) {
+            for (var fault : List.of("closes", "421 bad-request", "503 stopping")) {
+                ports.clear();
+                faults.add(fault);
+                assert raises(Leasewarden.LockException.class, call).getMessage().equals("held");
+                assert ports.size() == 2 && !ports.getFirst().equals(ports.getLast()) : ports;
+            }
+            faults.addAll(List.of("503 stopping", "503 stopping"));
+            assert raises(Leasewarden.LockException.class, call).getMessage().equals("stopping");
+        }
+        logged("cannot", 0);
+        server.stop(0);
+    }
+
     private static void stopUnseen(String stream, Leasewarden.Leadership leadership) throws IOException {
         assert leadership.isValid() && leadership.token() == 7 && !leadership.lost().isDone();
         ask(stream, "stop");
@@ -351,7 +408,7 @@ final class Promises {
         assert SAID.stream().filter(line -> line.contains(text)).count() == times : text + ": " + SAID;
     }
 
-    private static void raises(Class<? extends Throwable> kind, Call call) {
+    private static Throwable raises(Class<? extends Throwable> kind, Call call) {
         Throwable thrown = null;
         try {
             call.run();
@@ -359,6 +416,7 @@ final class Promises {
             thrown = e;
         }
         assert thrown != null && thrown.getClass() == kind : thrown;
+        return thrown;
     }
 
     private static void restartsAfter(String stream, Throwable... errors) throws Exception {

@@ -73,6 +73,15 @@ final class Event {
         return true;
     }
 
+    /** Like {@link #happen}, but the caller's thread completes no future. Without a future, this needs no other thread either. */
+    synchronized void happenIn(Executor threads) {
+        if (uses.isEmpty() && idle.isEmpty()) {
+            hasHappened = true;
+        } else {
+            threads.execute(() -> happen(threads));
+        }
+    }
+
     /** Returns false if it is too late for that. */
     private synchronized boolean hold(Copy future) {
         if (hasHappened) {

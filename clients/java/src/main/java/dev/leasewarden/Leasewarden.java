@@ -5,6 +5,7 @@ import java.net.http.HttpRequest;
 import java.time.Duration;
 import java.util.Objects;
 import java.util.Set;
+import java.util.UUID;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
@@ -31,10 +32,12 @@ public final class Leasewarden implements AutoCloseable {
     private static final Duration SILENCE = Duration.ofSeconds(15);
     /** A job waits at least this long for the first line, however short its minimum hold is. */
     private static final Duration SHORTEST_SILENCE = Duration.ofSeconds(2);
+    /** A caller that gives up its wait for a plain lock waits this long for the server to learn of it. */
+    private static final Duration WITHDRAWAL = Duration.ofMillis(200);
     /** A lock that was lost before we read of it, or a server that is away, perhaps behind a gateway. */
     private static final Set<Integer> PASSING = Set.of(409, 502, 503, 504);
 
-    private final Server server;
+    final Server server;
     private final CountDownLatch shutdown = new CountDownLatch(1);
     /** Those that lead, and those that still wait. */
     private final Set<Leadership> open = ConcurrentHashMap.newKeySet();
@@ -96,6 +99,8 @@ public final class Leasewarden implements AutoCloseable {
         private final CompletableFuture<Void> closed = new CompletableFuture<>();
         private final String stream;
         private final Kind kind;
+        /** The name of a plain lock's request, or null. */
+        private final String session;
         private final Lines lines;
         final Reports reports;
         private String lastLine;
@@ -113,12 +118,13 @@ public final class Leasewarden implements AutoCloseable {
         private volatile Thread worker;
         private volatile boolean isClosed;
 
-        private Leadership(String stream, Kind kind, HttpRequest request) {
+        private Leadership(String stream, Kind kind, HttpRequest.Builder request) {
             this.stream = stream;
             this.kind = kind;
             excusesStop = kind != Kind.SERVICE;
             reports = new Reports(server, stream);
-            lines = new Lines(server.http, request);
+            session = kind == Kind.LOCK ? UUID.randomUUID().toString() : null;
+            lines = server.open(session == null ? request : request.header("Leasewarden-Session", session));
         }
 
         /** Whether to go on: you lead, and nobody has asked you to stop. */
@@ -176,16 +182,43 @@ public final class Leasewarden implements AutoCloseable {
 
         @Override
         public void close() throws IOException {
+            end();
+        }
+
+        private void end() {
             excusesStop = false;
             settle("unknown");
             isClosed = true;
-            reports.end();
+            lines.cancelReader();
+            reports.end(lines);
             lines.close();
             open.remove(this);
             closed.complete(null);
             // Last, because a callback may call System.exit, which waits for a shutdown hook that waits for us.
             askToStop();
             lost.happen(Runnable::run);
+        }
+
+        /** Closes this before any work has begun. */
+        private void giveUp() {
+            if (session == null || reports.hasBegun() || lines.hasEnded()) {
+                end();
+                return;
+            }
+            // This is no daemon, so that the JVM waits for it after the end of main.
+            var thread = Thread.ofPlatform().name("leasewarden").daemon(false).start(() -> {
+                try {
+                    reports.withdraw(session, lines);
+                } finally {
+                    end();
+                }
+            });
+            try {
+                // System.exit would not wait.
+                thread.join(WITHDRAWAL);
+            } catch (InterruptedException e) {
+                Thread.currentThread().interrupt();
+            }
         }
 
         /** Whether nobody has asked the work to stop, and it has never asked whether it should. */
@@ -271,6 +304,9 @@ public final class Leasewarden implements AutoCloseable {
             lastLine = line;
             var event = Json.text(line, "event");
             if (event == null || event.equals("ended")) {
+                if (grant == null) {
+                    lines.finish(Reports.deadlineIn(Reports.DEADLINE_MS));
+                }
                 throw server.refusal(lines.status(), line);
             } else if (event.equals("stopping")) {
                 signalStop();
@@ -323,10 +359,10 @@ public final class Leasewarden implements AutoCloseable {
 
         private synchronized void signalStop() {
             if (grant == null) {
-                lines.close();
+                lines.wake();
             } else if (!isStopping) {
                 // A callback may wait for the work, and must hold up neither the renewals nor the callbacks of others.
-                startDaemon(() -> stopping.happen(Leasewarden::startDaemon));
+                stopping.happenIn(Leasewarden::startDaemon);
             }
             isStopping = true;
         }
@@ -354,14 +390,15 @@ public final class Leasewarden implements AutoCloseable {
         LongSupplier millisLeft = () ->
                 options.wait == null ? Long.MAX_VALUE : Math.max(0, options.wait.minusNanos(System.nanoTime() - begun).toMillis());
         var reported = "";
+        var isRepeat = false;
         while (!isShutDown()) {
             var request = server.request(stream, "/lead", options.json(millisLeft.getAsLong()));
-            var leadership = new Leadership(stream, kind, kind.announce(request).header(Reports.HEADER, "outcome").build());
+            var leadership = new Leadership(stream, kind, kind.announce(request).header(Reports.HEADER, "outcome"));
             open.add(leadership);
             var leads = false;
             try {
                 if (!isShutDown() && leadership.awaitElection(options)) {
-                    startDaemon(leadership::follow);
+                    leadership.lines.readLater(leadership.timeLeft(), leadership::follow);
                     leads = true;
                     return leadership;
                 }
@@ -369,6 +406,11 @@ public final class Leasewarden implements AutoCloseable {
                     throw new LockException(503, "stopping", "asked to stop before the work began");
                 }
             } catch (IOException e) {
+                var lines = leadership.lines;
+                if (!isRepeat && lines.status() != 200 && !isShutDown() && server.reconnectsAfter(e, lines.http)) {
+                    isRepeat = true;
+                    continue;
+                }
                 var isOver = millisLeft.getAsLong() == 0 && !isShutDown();
                 if (e instanceof LockException refusal && (isOver || !PASSING.contains(refusal.status))) {
                     throw e;
@@ -383,9 +425,10 @@ public final class Leasewarden implements AutoCloseable {
                 }
             } finally {
                 if (!leads) {
-                    leadership.close();
+                    leadership.giveUp();
                 }
             }
+            isRepeat = false;
             shutdown.await(Math.min(Turns.PAUSE_MILLIS, millisLeft.getAsLong()), TimeUnit.MILLISECONDS);
         }
         throw new CancellationException("the client was shut down before it could lead");
@@ -577,10 +620,6 @@ public final class Leasewarden implements AutoCloseable {
             throw server.refusal(200, reply);
         }
         return Grant.parse(reply, sent);
-    }
-
-    String url() {
-        return server.url;
     }
 
     private boolean isShutDown() {

@@ -2,9 +2,6 @@ package dev.leasewarden;
 
 import java.lang.System.Logger.Level;
 import java.time.Duration;
-import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.Future;
-import java.util.concurrent.TimeUnit;
 
 /** Writes to {@link System.Logger}, and while the JVM shuts down also to standard error: java.util.logging has closed its handlers then. */
 final class Log {
@@ -19,10 +16,8 @@ final class Log {
     }
 
     /** Warns unless the result is cancelled in time. */
-    Future<?> warnAfter(Duration delay, String text) {
-        var timer = new CompletableFuture<Void>().completeOnTimeout(null, delay.toMillis(), TimeUnit.MILLISECONDS);
-        timer.thenRun(() -> warn(text));
-        return timer;
+    DelayedThread warnAfter(Duration delay, String text) {
+        return new DelayedThread(delay, () -> warn(text));
     }
 
     void error(String text, Throwable error) {

@@ -4,9 +4,7 @@ import dev.leasewarden.Leasewarden.Leadership;
 import dev.leasewarden.Leasewarden.LockException;
 import dev.leasewarden.Leasewarden.WorkWithResult;
 import java.io.IOException;
-import java.net.URI;
 import java.time.Duration;
-import java.util.Locale;
 import java.util.Map;
 import java.util.Objects;
 import java.util.concurrent.ConcurrentHashMap;
@@ -30,7 +28,7 @@ final class PlainLock {
         if (options.hasMinHold()) {
             throw new IllegalArgumentException("a plain lock is released when its work ends. Leave out minHold, or use runJob");
         }
-        var hold = new Hold(Thread.currentThread(), normalUrl(client.url()), name);
+        var hold = new Hold(Thread.currentThread(), client.server.normalUrl, name);
         refuseNesting(hold);
         var result = new AtomicReference<T>();
         var leadership = acquire(client, name, options);
@@ -59,20 +57,12 @@ final class PlainLock {
         }
     }
 
-    /** The same string for the usual spellings of one server's address. */
-    private static String normalUrl(String url) {
-        var parts = URI.create(url);
-        var defaultPort = parts.getScheme().equalsIgnoreCase("https") ? ":443" : ":80";
-        var address = parts.getAuthority().toLowerCase(Locale.ROOT) + (parts.getPort() < 0 ? defaultPort : "");
-        return address.replaceFirst("^localhost:", "127.0.0.1:") + parts.getPath();
-    }
-
     private static Leadership acquire(Leasewarden client, String name, LeadOptions options) throws IOException, InterruptedException {
         var notice = LOG.warnAfter(QUIET_WAIT, "waiting for the lock " + Json.quote(name));
         try {
             return client.leadAs(Kind.LOCK, name, options);
         } finally {
-            notice.cancel(false);
+            notice.cancel();
         }
     }
 

@@ -1,9 +1,8 @@
 package dev.leasewarden;
 
+import dev.leasewarden.Leasewarden.LockException;
 import java.io.IOException;
-import java.net.http.HttpResponse.BodyHandlers;
 import java.time.Duration;
-import java.util.concurrent.CompletionException;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.TimeUnit;
@@ -11,9 +10,9 @@ import java.util.concurrent.TimeUnit;
 /** Tells the server that the work of one leadership shows progress, and how it has ended. A report that fails never disturbs the work. */
 final class Reports {
     static final String HEADER = "Leasewarden-Reports";
+    static final long DEADLINE_MS = 2000;
 
     private static final Log LOG = new Log(Leasewarden.class);
-    private static final long DEADLINE_MS = 2000;
     /** The server keeps 256 bytes. It would refuse a large body, and the outcome with it. */
     private static final int MESSAGE_MAX = 300;
 
@@ -23,6 +22,9 @@ final class Reports {
     private final CountDownLatch ended = new CountDownLatch(1);
     /** Null during the wait. Then nothing is sent. */
     private volatile String instance;
+    /** Whether the server counts the work as begun from the grant, and releases the lock with the outcome. */
+    private volatile boolean isSession;
+    private volatile DelayedThread relay;
     private volatile long progressAt;
     private String outcome;
     private String failure;
@@ -35,10 +37,18 @@ final class Reports {
     /** From now on, the server takes a close without an outcome for a crash. {@code line} is the first one that grants the lock. */
     void begin(String line, Duration remaining) {
         instance = Json.text(line, "instance");
-        send("progress", "", Math.min(DEADLINE_MS, remaining.toMillis() / 4));
-        if (line.contains("\"progress_ms\":")) {
-            Leasewarden.startDaemon(() -> relay(Json.number(line, "progress_ms")));
+        isSession = line.contains("\"session\":true");
+        if (!isSession) {
+            send("progress", "", deadlineIn(Math.min(DEADLINE_MS, remaining.toMillis() / 4)));
         }
+        if (line.contains("\"progress_ms\":")) {
+            var pauseMillis = Json.number(line, "progress_ms");
+            relay = new DelayedThread(Duration.ofMillis(pauseMillis), () -> relay(pauseMillis));
+        }
+    }
+
+    boolean hasBegun() {
+        return instance != null;
     }
 
     void progress() {
@@ -72,53 +82,86 @@ final class Reports {
     }
 
     /** Sends the outcome once. A second caller waits for that, so that it does not close the connection too early. */
-    synchronized void end() {
+    synchronized void end(Lines lead) {
         if (instance != null && ended.getCount() > 0) {
             ended.countDown();
             newProgress.release();
+            if (relay != null) {
+                relay.cancel();
+            }
             var fields = failure == null ? Json.quote(outcome) : "\"failed\",\"message\":" + Json.quote(failure);
-            send("outcome", ",\"outcome\":" + fields, DEADLINE_MS);
+            var deadline = deadlineIn(DEADLINE_MS);
+            if (send("outcome", ",\"outcome\":" + fields, deadline) == 204 && isSession) {
+                lead.finish(deadline);
+            }
+        }
+    }
+
+    /** Gives up a session that waits. Its grant may be on the way, and the server would then take the close for a crash. */
+    void withdraw(String session, Lines lead) {
+        try {
+            // The outcome must not overtake the request that opens the session.
+            lead.awaitStatus(deadlineIn(DEADLINE_MS));
+        } catch (IOException _) {
+            // A slow server may have opened it all the same.
+        }
+        try {
+            if (!lead.hasEnded()) {
+                post("outcome", session, ",\"outcome\":\"stopped\"", deadlineIn(DEADLINE_MS));
+            }
+        } catch (IOException _) {
+            // No work has begun, and the close ends the wait in any case.
         }
     }
 
     /** New progress goes out at once after a pause. A fixed beat would be too late for work with long steps. */
     private void relay(long pauseMillis) {
         try {
-            while (!ended.await(pauseMillis, TimeUnit.MILLISECONDS)) {
+            do {
                 newProgress.acquire();
                 newProgress.drainPermits();
                 var age = TimeUnit.NANOSECONDS.toMillis(System.nanoTime() - progressAt);
-                if (ended.getCount() > 0 && !send("progress", ",\"age_ms\":" + Math.max(0, age), DEADLINE_MS)) {
+                if (ended.getCount() > 0 && send("progress", ",\"age_ms\":" + Math.max(0, age), deadlineIn(DEADLINE_MS)) == 0) {
                     newProgress.release();
                 }
-            }
+            } while (!ended.await(pauseMillis, TimeUnit.MILLISECONDS));
         } catch (InterruptedException e) {
             Thread.currentThread().interrupt();
         }
     }
 
-    /** Returns false if another try may succeed. It ignores interrupts, because interrupted work has an outcome too. */
-    private boolean send(String action, String fields, long limitMillis) {
-        Object problem;
-        var isInterrupted = Thread.interrupted();
+    /** Returns the status code, or 0 if another try may succeed. */
+    private int send(String action, String fields, long deadline) {
         try {
-            var request = server.request(stream, "/" + action, "{\"instance\":" + Json.quote(instance) + fields + "}");
-            var reply = server.http.sendAsync(request.timeout(Duration.ofMillis(DEADLINE_MS)).build(), BodyHandlers.ofString())
-                    .orTimeout(limitMillis, TimeUnit.MILLISECONDS)
-                    .join();
-            // With 409, the leadership is over.
-            if (reply.statusCode() < 300 || reply.statusCode() == 409) {
-                return true;
-            }
-            problem = "status " + reply.statusCode();
-        } catch (IOException | CompletionException e) {
-            problem = e;
-        } finally {
-            if (isInterrupted) {
-                Thread.currentThread().interrupt();
+            return post(action, instance, fields, deadline);
+        } catch (IOException e) {
+            LOG.warn("cannot report the " + action + " of " + Json.quote(stream) + ": " + (e instanceof LockException ? e.getMessage() : e));
+            return 0;
+        }
+    }
+
+    /** After an early deadline, the request still goes on for {@link #DEADLINE_MS}. */
+    private int post(String action, String name, String fields, long deadline) throws IOException {
+        var request = server.request(stream, "/" + action, "{\"instance\":" + Json.quote(name) + fields + "}");
+        for (var isFirst = true; ; isFirst = false) {
+            var reply = server.open(request.timeout(Duration.ofMillis(DEADLINE_MS)));
+            try {
+                var status = reply.awaitStatus(deadline);
+                reply.finish(deadline);
+                // With 409, the leadership is over.
+                if (status < 300 || status == 409) {
+                    return status;
+                }
+                throw new LockException(status, "unknown", "status " + status);
+            } catch (IOException e) {
+                if (!isFirst || !server.reconnectsAfter(e, reply.http)) {
+                    throw e;
+                }
             }
         }
-        LOG.warn("cannot report the " + action + " of " + Json.quote(stream) + ": " + problem);
-        return false;
+    }
+
+    static long deadlineIn(long millis) {
+        return System.nanoTime() + TimeUnit.MILLISECONDS.toNanos(millis);
     }
 }

@@ -56,7 +56,7 @@ final class Results {
         try {
             error = firstError(futures, leadership);
         } finally {
-            notice.cancel(false);
+            notice.cancel();
         }
         if (error instanceof Error fatal) {
             throw fatal;

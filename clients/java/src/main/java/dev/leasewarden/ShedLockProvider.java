@@ -109,7 +109,7 @@ public final class ShedLockProvider implements ExtensibleLockProvider {
                     return Optional.empty();
                 }
                 var advice = e instanceof Leasewarden.LockException ? "" : ". Is `leasewarden serve` running?";
-                throw new LockException("cannot lock " + name + " through " + locks.url() + advice, e);
+                throw new LockException("cannot lock " + name + " through " + locks.server.url + advice, e);
             } catch (InterruptedException e) {
                 Thread.currentThread().interrupt();
                 throw new LockException("cannot lock " + name, e);
