@@ -11,7 +11,6 @@ use super::{
     name::{Naming, is_namespace},
     notes::NoteLeases,
     service::LeaseLockService,
-    watch::watch,
 };
 use crate::{
     cluster::clients,
@@ -64,12 +63,12 @@ impl LeaseLockService {
             named_watches: NamedWatches::new(for_named_watches, Arc::clone(&clock)).into(),
             clock,
             streams: Arc::default(),
+            recent: Arc::default(),
+            first_leases: tokio::sync::watch::Sender::default(),
             is_watch_forbidden: Arc::default(),
             watch: None,
         };
-        let watcher = service.clone();
-        let down_since = service.named_watches.down_since.clone();
-        let watching = watch(client, None, down_since, move |update| watcher.apply(update));
+        let watching = service.clone().run_watches(client);
         let watching = service.clock.runtime().spawn(watching);
         service.watch = Some(Arc::new(AbortOnDropHandle::new(watching)));
         service

@@ -13,7 +13,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{
     stream::StreamState,
-    watch::{Update, watch},
+    watch::{Scope, Update, watch},
 };
 use crate::{
     lock::Clock,
@@ -77,7 +77,12 @@ impl NamedWatches {
                 }
             };
             tokio::join!(
-                watch(this.client.clone(), Some(&name), this.down_since.clone(), apply),
+                watch(
+                    this.client.clone(),
+                    Scope::Lock(&name),
+                    this.down_since.clone(),
+                    apply
+                ),
                 end_when_unused
             );
         });

@@ -3,7 +3,11 @@
 use std::sync::{Arc, atomic::Ordering::Relaxed};
 
 use super::{
-    protocol::wire::Lease, service::LeaseLockService, stream::StreamState, twin::Twin, watch::Update,
+    protocol::{known::Known, wire::Lease},
+    service::LeaseLockService,
+    stream::StreamState,
+    twin::Twin,
+    watch::{Scope, Update},
 };
 use crate::{
     lock::{InstanceId, LockError, Moment, StreamName},
@@ -31,14 +35,16 @@ impl LeaseLockService {
         }
         let lease = Arc::<str>::from(lease);
         let twin = self.naming.twin(name.as_str()).map(|twin| Twin::new(twin, name));
+        let known = self.recent.take(&lease, self.clock.now());
         let stream = Arc::new(StreamState::new(
             Arc::clone(&lease),
             Arc::clone(&self.process),
-            name,
+            known.unwrap_or_else(|| Known::new(name.clone())),
             twin,
         ));
         // Do not cache a stream with an invalid name. If a note's Lease has that name, the stream would take the note's watch events.
         if self.naming.check(name.as_str()).is_ok() {
+            self.cover(&lease);
             streams.insert(lease, Arc::clone(&stream));
         }
         stream
@@ -70,6 +76,7 @@ impl LeaseLockService {
         known_before: Option<u64>,
     ) -> Result<(), LockError> {
         let (now, wall) = (self.clock.now(), self.clock.wall());
+        self.recent.learn(&lease, &self.process, now);
         let mut known = stream.known();
         if let Some(known_before) = known_before {
             known.notice_restore(now, &lease, known_before);
@@ -95,16 +102,18 @@ impl LeaseLockService {
         let lease = Arc::clone(&stream.lease);
         drop(stream);
         let mut streams = lock(&self.streams);
+        let now = self.clock.now();
         if streams
             .get(&lease)
-            .is_some_and(|stream| is_forgettable(stream, self.clock.now()))
+            .is_some_and(|stream| is_forgettable(stream, now))
+            && let Some(stream) = streams.remove(&lease)
         {
-            streams.remove(&lease);
+            self.recent.remember(lease, &stream.known(), &self.process, now);
         }
     }
 
-    /// Handles a change that the watch reports.
-    pub(super) fn apply(&self, update: Update) {
+    /// Handles a change that the watch of `scope` reports.
+    pub(super) fn apply(&self, scope: Scope<'_>, update: Update) {
         let find = |name: &str| lock(&self.streams).get(name).cloned();
         let learn = |lease: Lease, is_new| match find(&lease.metadata.name) {
             Some(stream) => {
@@ -112,11 +121,15 @@ impl LeaseLockService {
                 // Ignore the error of an unusable Lease. The next call that wants to lock it returns that error.
                 drop(self.learn(&stream, lease, None));
             }
-            None => self.notes.learn(&lease, is_new),
+            None => {
+                self.recent.learn(&lease, &self.process, self.clock.now());
+                self.notes.learn(&lease, is_new);
+            }
         };
         match update {
             Update::Lease(lease) => learn(*lease, true),
             Update::Gone(name) => {
+                self.recent.forget(&name);
                 if let Some(stream) = find(&name) {
                     stream.mark_stale();
                 }
@@ -126,8 +139,9 @@ impl LeaseLockService {
                 is_first,
                 is_last,
             } => {
+                let is_in_scope = |stream: &&Arc<StreamState>| scope.has_lock(&stream.lease);
                 if is_first {
-                    for stream in lock(&self.streams).values() {
+                    for stream in lock(&self.streams).values().filter(is_in_scope) {
                         stream.is_listed.store(false, Relaxed);
                     }
                 }
@@ -136,15 +150,23 @@ impl LeaseLockService {
                 }
                 if is_last {
                     self.is_watch_forbidden.store(false, Relaxed);
-                    self.notes.listed(Ok(()));
+                    if scope.has_notes() {
+                        self.notes.listed(Ok(()));
+                    }
                     let streams = lock(&self.streams).clone();
-                    for stream in streams.values().filter(|stream| !stream.is_listed.load(Relaxed)) {
+                    for stream in streams
+                        .values()
+                        .filter(is_in_scope)
+                        .filter(|stream| !stream.is_listed.load(Relaxed))
+                    {
                         stream.mark_stale();
                     }
                 }
             }
             Update::Forbidden(message) => {
-                self.notes.listed(Err(message));
+                if scope.has_notes() {
+                    self.notes.listed(Err(message));
+                }
                 self.is_watch_forbidden.store(true, Relaxed);
                 // Wakes all standbys, because they must watch by name or poll from now on.
                 lock(&self.streams)

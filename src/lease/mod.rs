@@ -12,10 +12,12 @@
 // |---|---|
 // | `service`, `stream` | `LeaseLockService`: carries out a call step by step; `builder` sets it up, or returns an `error` |
 // | `learn` | applies replies and watch events to the cache, and evicts unused streams |
+// | `recent` | remembers released Leases, so that the next acquisition needs no read |
 // | `protocol` | decides the next step of a call, without I/O |
 // | `name` | turns a stream into the name of its Lease |
 // | `twin` | prevents two leaders if only some replicas give the Lease an exact name |
 // | `api`, `watch`, `slow` | send requests, watch for changes, and warn about slow writes |
+// | `scope` | chooses between a watch for each stream and one for the namespace |
 // | `by_name` | watches single Leases, if the Role has `resourceNames` |
 // | `throttle` | delays a call, so that the API server is not overloaded |
 // | `abandoned` | frees a lock for `leasewarden release`, or for the operator after a crash |
@@ -35,6 +37,8 @@ mod name;
 mod notes;
 mod permissions;
 pub(crate) mod protocol;
+mod recent;
+mod scope;
 mod service;
 mod slow;
 mod stream;

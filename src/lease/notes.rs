@@ -1,7 +1,7 @@
 //! Implements [`Backend`] on Leases, which mainly means storing *notes*: the short-lived messages through which replicas coordinate
 //! placement. Each note is an annotation of the Lease `[PREFIX.]leasewarden.replica.N`, where `N` is its *slot*.
 //!
-//! The watch for the locks also delivers these Leases, so reading the notes costs no request.
+//! A watch delivers these Leases, so reading the notes costs no request.
 
 use std::{
     collections::HashMap,
@@ -106,6 +106,12 @@ impl NoteLeases {
     /// Learns whether the watch is permitted.
     pub(super) fn listed(&self, result: Result<(), String>) {
         self.seen.send_modify(|seen| seen.listed = Some(result));
+    }
+
+    /// Completes when a list has succeeded.
+    pub(super) async fn permitted(&self) {
+        let mut seen = self.seen.subscribe();
+        drop(seen.wait_for(|seen| seen.listed == Some(Ok(()))).await);
     }
 
     async fn read(&self, max_age: Duration) -> Result<Vec<StoredNote>, LockError> {

@@ -11,7 +11,10 @@ use std::{
     time::Duration,
 };
 
-use tokio::time::{Instant, sleep};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep},
+};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{
@@ -21,6 +24,7 @@ use super::{
     name::Naming,
     notes::NoteLeases,
     protocol::{instance::InstanceState, known::Step, wire::Lease, write},
+    recent::RecentLeases,
     slow::warn_if_slow,
     stream::StreamState,
     throttle::admission::{Call, Permit, wait_for_retry_after},
@@ -86,6 +90,9 @@ pub struct LeaseLockService {
     pub(super) clock: Arc<dyn Clock>,
     /// The state of each stream, keyed by the name of its Lease.
     pub(super) streams: Arc<Mutex<HashMap<Arc<str>, Arc<StreamState>>>>,
+    pub(super) recent: Arc<RecentLeases>,
+    /// The first few Leases that this process has used, which decide what it watches.
+    pub(super) first_leases: watch::Sender<Vec<Arc<str>>>,
     /// True while this process has no permission to watch all Leases.
     pub(super) is_watch_forbidden: Arc<AtomicBool>,
     pub(super) named_watches: Arc<NamedWatches>,

@@ -15,7 +15,7 @@ use super::{
     twin::Twin,
 };
 use crate::{
-    lock::{InstanceId, Moment, StreamName},
+    lock::{InstanceId, Moment},
     support::mutex::lock,
 };
 
@@ -25,6 +25,11 @@ const PROCESS_ID_LENGTH: usize = 8;
 /// A random id for a process.
 pub(super) fn process_id() -> Arc<str> {
     uuid::Uuid::new_v4().simple().to_string()[..PROCESS_ID_LENGTH].into()
+}
+
+/// Whether the latest term of this Lease belongs to the `process`.
+pub(super) fn is_written_by(lease: &Lease, process: &str) -> bool {
+    lease.term().is_some_and(|term| term.writer.starts_with(process))
 }
 
 /// The Lease of a stream as this process last saw it, and the state of each instance that uses it in this process.
@@ -47,11 +52,11 @@ pub(super) struct StreamState {
 }
 
 impl StreamState {
-    pub(super) fn new(lease: Arc<str>, process: Arc<str>, name: &StreamName, twin: Option<Twin>) -> Self {
+    pub(super) fn new(lease: Arc<str>, process: Arc<str>, known: Known, twin: Option<Twin>) -> Self {
         Self {
             lease,
             process,
-            known: Mutex::new(Known::new(name.clone())),
+            known: Mutex::new(known),
             twin: twin.map(Box::new),
             changes: Notify::new(),
             instances: Mutex::default(),
@@ -136,8 +141,8 @@ mod tests {
 
     #[test]
     fn a_call_that_waits_for_a_release_of_its_id_is_not_forgotten_with_it() {
-        let name = StreamName::new("orders").unwrap();
-        let stream = StreamState::new("orders".into(), process_id(), &name, None);
+        let known = Known::new(crate::StreamName::new("orders").unwrap());
+        let stream = StreamState::new("orders".into(), process_id(), known, None);
         let id = InstanceId::new("a").unwrap();
         let waiting = stream.instance(&id, Moment::ORIGIN);
         stream.forget(&id);

@@ -1,4 +1,4 @@
-//! One watch for the Leases of all streams, or a watch for one Lease.
+//! Lists and watches the Leases of one [`Scope`].
 //!
 //! The watch only makes standbys quicker. While it fails, they notice a release only when the lock would have expired. The watch selects
 //! Leases by label, because other programs may keep Leases in the same namespace.
@@ -18,7 +18,7 @@ use tokio::{
 
 use super::{
     api,
-    protocol::wire::{LOCK_AND_NOTE_SELECTOR, Lease},
+    protocol::wire::{LABEL_SELECTOR, LOCK_AND_NOTE_SELECTOR, Lease, NOTE_SELECTOR},
 };
 use crate::{
     lock::chain,
@@ -32,6 +32,26 @@ use crate::{
         telemetry::LEASE,
     },
 };
+
+/// The Leases that a watch selects.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Scope<'a> {
+    /// All locks and notes of the namespace.
+    All,
+    Notes,
+    /// The lock whose Lease has this name.
+    Lock(&'a str),
+}
+
+impl Scope<'_> {
+    pub(super) fn has_lock(self, lease: &str) -> bool {
+        self == Scope::All || self == Scope::Lock(lease)
+    }
+
+    pub(super) fn has_notes(self) -> bool {
+        matches!(self, Self::All | Self::Notes)
+    }
+}
 
 pub(super) enum Update {
     Lease(Box<Lease>),
@@ -74,10 +94,10 @@ const BACKOFF_MAX: Duration = Duration::from_secs(5);
 const STABLE: Duration = Duration::from_secs(40);
 const FORBIDDEN_BACKOFF: Duration = Duration::from_secs(60);
 
-/// Watches until it is dropped: all Leases, or only the one with this `name`. `down_since` has the start of a present outage.
+/// Watches until it is dropped. `down_since` has the start of a present outage.
 pub(super) async fn watch(
     client: Client,
-    name: Option<&str>,
+    scope: Scope<'_>,
     down_since: Sender<Option<Instant>>,
     on_update: impl Fn(Update) + Send + Sync,
 ) {
@@ -95,14 +115,15 @@ pub(super) async fn watch(
     let mut last_logged = LastLogged::default();
     loop {
         let began = Instant::now();
-        let Err(error) = list_and_watch(&client, &leases, name, &mut position, &on_update).await;
+        let Err(error) = list_and_watch(&client, &leases, scope, &mut position, &on_update).await;
         let code = match &error {
             kube::Error::Api(status) => Some(status.code),
             _ => None,
         };
         // Report an outage only after silence or a failed list. A closed watch is not enough, because some proxies close every watch.
         let updated_at = *lock(&last_update);
-        let was_silent = code.is_none() && updated_at.elapsed() > UNANSWERED_PING;
+        // There may be no notes, so their silence means nothing.
+        let was_silent = code.is_none() && scope != Scope::Notes && updated_at.elapsed() > UNANSWERED_PING;
         let list_failed = position.version.is_none() && !matches!(code, Some(403 | 429));
         if was_silent || list_failed {
             let outage_began = if was_silent { updated_at } else { Instant::now() };
@@ -145,16 +166,19 @@ pub(super) async fn watch(
 async fn list_and_watch(
     client: &Client,
     leases: &Request,
-    name: Option<&str>,
+    scope: Scope<'_>,
     Position { next_page, version }: &mut Position,
     on_update: &(impl Fn(Update) + Sync),
 ) -> kube::Result<Infallible> {
+    let (labels, name) = match scope {
+        Scope::All => (LOCK_AND_NOTE_SELECTOR, None),
+        Scope::Notes => (NOTE_SELECTOR, None),
+        Scope::Lock(name) => (LABEL_SELECTOR, Some(name)),
+    };
     let field_selector = name.map(|name| format!("metadata.name={name}"));
     let name = name.unwrap_or("*");
     while version.is_none() {
-        let mut params = ListParams::default()
-            .labels(LOCK_AND_NOTE_SELECTOR)
-            .limit(PAGE_SIZE);
+        let mut params = ListParams::default().labels(labels).limit(PAGE_SIZE);
         params.continue_token.clone_from(next_page);
         params.field_selector.clone_from(&field_selector);
         let request = leases.list(&params).map_err(kube::Error::BuildRequest)?;
@@ -173,7 +197,7 @@ async fn list_and_watch(
         field_selector,
         ..WatchParams::default()
     }
-    .labels(LOCK_AND_NOTE_SELECTOR)
+    .labels(labels)
     .timeout(WATCH_SECONDS);
     loop {
         let request = leases
@@ -231,7 +255,7 @@ mod tests {
                     .unwrap())
             });
             let (down_since, seen) = tokio::sync::watch::channel(None);
-            let watching = watch(Client::new(server, "ns"), None, down_since.clone(), drop);
+            let watching = watch(Client::new(server, "ns"), Scope::All, down_since.clone(), drop);
             timeout(Duration::from_secs(120), watching).await.unwrap_err();
             assert_eq!(seen.has_changed().unwrap(), is_outage, "{list}");
         }

@@ -17,8 +17,8 @@ use serde_json::json;
 use tokio::time;
 
 use crate::support::{
-    LIMIT, Namespace, Replica, STEADY_TTL, Store, acquire, eventually, granted, instance, is_watch, is_write,
-    refused_by, release, secs, stream, within,
+    LIMIT, Namespace, Replica, STEADY_TTL, Store, acquire, eventually, granted, instance, is_lock_watch,
+    is_watch, is_write, refused_by, release, secs, stream, within,
 };
 
 /// A TTL that is longer than any test. If a test had to wait for it, it would fail.
@@ -38,7 +38,7 @@ async fn an_idle_standby_sends_nothing_and_a_renewal_is_one_request() {
         .stands_by()
         .await;
     eventually("both have listed the Leases, and watch them", async || {
-        of_leader.count(is_watch) > 0 && of_standby.count(is_watch) > 0
+        of_leader.count(is_lock_watch) > 0 && of_standby.count(is_lock_watch) > 0
     })
     .await;
     leader.renews(1).await;
@@ -198,7 +198,13 @@ async fn one_watch_serves_all_streams_of_a_process() {
                 .await,
         );
     }
-    let watches = proxy.count(is_watch);
+    // The watches by name of the first few streams have ended. Only the one for the namespace selects both locks and notes.
+    let watches = eventually("it watches the namespace", async || {
+        Some(proxy.count(|seen| is_lock_watch(seen) && seen.path.contains("replica")))
+            .filter(|count| *count > 0)
+    })
+    .await;
+    assert!(proxy.count(is_watch) <= 6 * 3, "{:?}", proxy.seen());
     // The API server ends each watch after 40 s, and the process opens the next one.
     assert!((1..=3).contains(&watches), "{watches}");
 }

@@ -7,7 +7,7 @@ use leasewarden_faultproxy::{Canned, Fault, FaultProxy, Match, Seen, StatusCode}
 use leasewarden_harness::log;
 use serde_json::json;
 
-use crate::support::{Namespace, Replica, eventually, is_list, is_watch};
+use crate::support::{LOCKS, Namespace, Replica, eventually, is_list, is_watch};
 
 #[tokio::test]
 async fn after_an_error_event_the_watch_warns_and_lists_again() {
@@ -18,7 +18,7 @@ async fn after_an_error_event_the_watch_warns_and_lists_again() {
     let status = json!({"kind": "Status", "status": "Failure", "message": "etcd is gone", "code": 500});
     let event = format!("{}\n", json!({"type": "ERROR", "object": status}));
     proxy.rule(
-        Match::watch("/leases"),
+        Match::watch(LOCKS),
         Fault::Respond(Canned::plain(StatusCode::OK, &event)),
     );
     let standby = Replica::new(ns.locks_behind(&proxy), "b", 3600).stands_by().await;

@@ -112,9 +112,16 @@ pub fn is_watch(seen: &Seen) -> bool {
     seen.path.contains("watch=true")
 }
 
-/// A list of all Leases that have our labels.
+/// A list or a watch of locks has this in its selector. One of notes alone does not.
+pub const LOCKS: &str = "stream-lock";
+
+pub fn is_lock_watch(seen: &Seen) -> bool {
+    seen.path.contains(LOCKS) && is_watch(seen)
+}
+
+/// A list of locks.
 pub fn is_list(seen: &Seen) -> bool {
-    seen.path.contains("labelSelector") && !is_watch(seen)
+    seen.path.contains(LOCKS) && !is_watch(seen)
 }
 
 pub fn is_write(seen: &Seen) -> bool {

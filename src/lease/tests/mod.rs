@@ -2,6 +2,7 @@
 
 mod caller;
 mod connections;
+mod costs;
 mod detector;
 mod exact_names;
 mod overload;

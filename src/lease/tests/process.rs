@@ -18,7 +18,7 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-use super::server::{Server, failure};
+use super::server::{Server, failure, selects};
 use crate::{
     LeaderElector, Leadership, LeaseLockService,
     cluster::Pool,
@@ -52,6 +52,8 @@ pub(super) enum Fault {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Sent {
     pub(super) verb: &'static str,
+    /// See [`selects`].
+    pub(super) selects: &'static str,
     /// Connections are numbered from 0, in the order in which they were opened.
     pub(super) connection: usize,
     pub(super) at: Instant,
@@ -129,15 +131,25 @@ impl Process {
         self.disturb(move |sent| (sent.verb == verb).then(|| faults.next())?);
     }
 
-    /// When the requests with this verb were sent.
+    /// When the requests with this verb were sent, except those for notes.
     pub(super) fn sent(&self, verb: &str) -> Vec<Instant> {
         let network = lock(&self.network);
         network
             .sent
             .iter()
-            .filter(|sent| sent.verb == verb)
+            .filter(|sent| sent.verb == verb && sent.selects != "notes")
             .map(|sent| sent.at)
             .collect()
+    }
+
+    /// The selection of each list and watch.
+    pub(super) fn selected(&self) -> Vec<&'static str> {
+        let network = lock(&self.network);
+        let sent = network
+            .sent
+            .iter()
+            .filter(|sent| matches!(sent.verb, "list" | "watch"));
+        sent.map(|sent| sent.selects).collect()
     }
 
     pub(super) async fn acquire(&self, name: &str, ttl: u64) -> Result<Grant, LockError> {
@@ -202,6 +214,7 @@ async fn send(
     };
     let sent = Sent {
         verb,
+        selects: selects(query),
         connection: *pending.connection,
         at: Instant::now(),
     };

@@ -82,7 +82,8 @@ async fn requests_obey_retry_after_and_nothing_is_listed_again() {
         let a = process();
         let mut numbers = 0..;
         a.disturb(move |sent| {
-            (sent.verb == verb && numbers.next() == Some(nth)).then_some(Fault::Refuse(429, 3))
+            (sent.verb == verb && sent.selects != "notes" && numbers.next() == Some(nth))
+                .then_some(Fault::Refuse(429, 3))
         });
         let leadership = a.lead(30).await.unwrap();
         sleep(SECOND * 15).await;

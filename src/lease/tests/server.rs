@@ -98,9 +98,13 @@ impl Server {
     /// The page that the `query` asks for.
     pub(super) fn list(&self, query: &str) -> Value {
         let leases = lock(&self.leases);
+        let leases: Vec<_> = leases
+            .values()
+            .filter(|lease| is_selected(query, lease))
+            .collect();
         let first = number(query, "continue=").unwrap_or(0);
         let end = first + number(query, "limit=").unwrap_or(leases.len());
-        let items: Vec<_> = leases.values().take(end).skip(first).collect();
+        let items: Vec<_> = leases.iter().take(end).skip(first).collect();
         let version = self.events.borrow().len();
         let next = (end < leases.len()).then(|| end.to_string());
         json!({"metadata": {"resourceVersion": version.to_string(), "continue": next}, "items": items})
@@ -113,11 +117,35 @@ impl Server {
             let event = events.wait_for(|events| events.len() > next).await.ok()?[next].clone();
             Some((event, (events, next + 1)))
         });
+        let selector = query.to_owned();
         events
+            .filter(move |event| std::future::ready(is_selected(&selector, &event["object"])))
             .take_until(sleep(Duration::from_secs(
                 number(query, "timeoutSeconds=").unwrap() as u64,
             )))
             .boxed()
+    }
+}
+
+/// Whether a query selects the `notes`, `one` lock or `all` Leases.
+pub(super) fn selects(query: &str) -> &'static str {
+    if query.contains("%3Dreplica") {
+        "notes"
+    } else if query.contains("fieldSelector") {
+        "one"
+    } else {
+        "all"
+    }
+}
+
+fn is_selected(query: &str, lease: &Value) -> bool {
+    let name = lease["metadata"]["name"].as_str().unwrap();
+    match selects(query) {
+        "notes" => name.contains("leasewarden.replica."),
+        "one" => query
+            .split('&')
+            .any(|pair| pair.strip_prefix("fieldSelector=metadata.name%3D") == Some(name)),
+        _ => true,
     }
 }
 

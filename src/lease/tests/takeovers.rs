@@ -199,6 +199,10 @@ async fn a_long_list_comes_in_pages_and_only_its_end_shows_what_is_gone() {
         Fault::Late(10),
     ]
     .into_iter();
+    // With this many streams, the process lists all Leases.
+    for n in 0..5 {
+        b.locks.stream(&stream(&format!("s{n}")));
+    }
     b.disturb(move |sent| (sent.verb == "list").then(|| lists.next())?);
     a.acquire("orders", HOUR).await.unwrap();
     a.acquire("refunds", HOUR).await.unwrap();

@@ -6,12 +6,12 @@ use leasewarden::{LeaderElector, LockError, election::ElectionEvent, lock::Opera
 use leasewarden_faultproxy::{Fault, FaultProxy, Match, Rule};
 use serde_json::json;
 
-use crate::support::{LIMIT, Namespace, Replica, STEADY_TTL, eventually, is_conflict};
+use crate::support::{LIMIT, LOCKS, Namespace, Replica, STEADY_TTL, eventually, is_conflict};
 
-/// A proxy that holds watches, so a replica behind it learns about Leases only from replies.
+/// A proxy that holds the watches of locks, so a replica behind it learns about Leases only from replies.
 fn without_news(ns: &Namespace) -> (FaultProxy, Rule) {
     let proxy = ns.proxy();
-    let watches = proxy.rule(Match::watch("/leases"), Fault::Hold);
+    let watches = proxy.rule(Match::watch(LOCKS), Fault::Hold);
     (proxy, watches)
 }
 

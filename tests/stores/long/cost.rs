@@ -107,6 +107,10 @@ async fn on_leases() {
         namespace.kubeconfig = namespace.folder().join(format!("kubeconfig-{index}"));
         proxy.write_kubeconfig(&namespace.kubeconfig).unwrap();
         processes.push(start(namespace.command(&[]), role, line).await);
+        eventually("it watches the notes and its lock", async || {
+            proxy.count(|seen| seen.path.contains("watch=true")) >= 2
+        })
+        .await;
         proxies.push(proxy);
     }
     stay_within([0, 1, 2, 3].map(|index| {

@@ -401,10 +401,11 @@ impl World {
         }
         contender.own = InstanceState::new(next, format!("{n}-{times}"));
         self.known[process].stopped(&id);
-        // This does the same as `LeaseLockService::forget`.
+        // `LeaseLockService::forget` evicts the state, and `RecentLeases` may bring it back. The first process always gets it back here.
         let now = self.now(process);
         let mut others = self.contenders.iter().filter(|other| other.process == process);
-        if others.all(|other| other.own.is_forgettable(Moment::ORIGIN, 0) && other.call.is_none())
+        if process != 0
+            && others.all(|other| other.own.is_forgettable(Moment::ORIGIN, 0) && other.call.is_none())
             && self.known[process].is_forgettable(now)
         {
             self.known[process] = new_known();

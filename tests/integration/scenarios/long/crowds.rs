@@ -7,7 +7,8 @@ use leasewarden_faultproxy::{Fault, Match, Rule, Seen, StatusCode};
 use tokio::task::JoinSet;
 
 use crate::support::{
-    LIMIT, Namespace, Replica, Standby, acquire, eventually, granted, is_conflict, is_watch, is_write, secs,
+    LIMIT, Namespace, Replica, Standby, acquire, eventually, granted, is_conflict, is_lock_watch, is_watch,
+    is_write, secs,
 };
 
 #[tokio::test]
@@ -86,6 +87,10 @@ async fn scenario_24_of_forty_replicas_that_start_at_once_one_leads_and_the_othe
     // Each may have tried once to create the Lease, and once to acquire it.
     let writes = proxy.count(is_write);
     assert!(writes <= 80, "{writes} writes");
+    eventually("all have listed the Lease", async || {
+        proxy.count(is_lock_watch) >= 40
+    })
+    .await;
     proxy.forget_seen();
     // From now on, the standbys must send nothing.
     tokio::time::sleep(Duration::from_secs(3)).await;

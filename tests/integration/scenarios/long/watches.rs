@@ -6,7 +6,9 @@ use leasewarden_controlplane::ControlPlane;
 use leasewarden_faultproxy::{Canned, Fault, Match, StatusCode};
 use serde_json::Value;
 
-use crate::support::{LIMIT, Namespace, Replica, STEADY_TTL, compact, eventually, is_list, is_watch};
+use crate::support::{
+    LIMIT, LOCKS, Namespace, Replica, STEADY_TTL, compact, eventually, is_list, is_lock_watch,
+};
 
 const HOUR: u64 = 3600;
 
@@ -17,14 +19,17 @@ async fn scenario_26_watches_that_are_cut_or_too_old_miss_no_release_and_cost_no
     let leadership = Replica::new(ns.locks_behind(&proxy), "a", HOUR).leads().await;
     let standby = Replica::new(ns.locks_behind(&proxy), "b", HOUR).stands_by().await;
     for too_old in [false, true, false, true] {
-        let before = proxy.count(is_watch);
+        let before = proxy.count(is_lock_watch);
         let gone = Fault::Respond(Canned::status(StatusCode::GONE, "Expired"));
-        let rule = too_old.then(|| proxy.rule(Match::watch("/leases").times(2), gone));
+        let rule = too_old.then(|| proxy.rule(Match::watch(LOCKS).times(2), gone));
         proxy.cut_connections();
         if let Some(rule) = rule {
             rule.wait_fired(2, LIMIT).await.unwrap();
         }
-        eventually("both watch again", async || proxy.count(is_watch) >= before + 2).await;
+        eventually("both watch again", async || {
+            proxy.count(is_lock_watch) >= before + 2
+        })
+        .await;
     }
     assert!(leadership.is_valid() && standby.is_waiting());
     proxy.cut_connections();
@@ -37,7 +42,7 @@ async fn scenario_26_watches_that_end_every_second_miss_no_release() {
     for (name, fault) in [("half-closed", Fault::HalfClose), ("short", Fault::ShortWatch(1))] {
         let ns = Namespace::new(name).await;
         let proxy = ns.proxy();
-        let ended = proxy.rule(Match::watch("/leases"), fault);
+        let ended = proxy.rule(Match::watch(LOCKS), fault);
         let replicas = ["a", "b"].map(|id| Replica::new(ns.locks_behind(&proxy), id, HOUR));
         let mut leadership = replicas[0].leads().await;
         for n in 1..=4 {
@@ -72,8 +77,8 @@ async fn scenario_26_a_watch_that_goes_on_from_before_a_compaction_misses_no_rel
     let leader = Replica::new(ns.locks(), "a", STEADY_TTL);
     let leadership = leader.leads().await;
     // The server ends the standby's first watch. The next watch continues from there, but its request is held for a while.
-    let ended = proxy.rule(Match::watch("/leases").nth(1), Fault::ShortWatch(1));
-    let held = proxy.rule(Match::watch("/leases").nth(1), Fault::Hold);
+    let ended = proxy.rule(Match::watch(LOCKS).nth(1), Fault::ShortWatch(1));
+    let held = proxy.rule(Match::watch(LOCKS).nth(1), Fault::Hold);
     let standby = Replica::new(ns.locks_behind(&proxy), "b", STEADY_TTL)
         .stands_by()
         .await;
@@ -84,7 +89,7 @@ async fn scenario_26_a_watch_that_goes_on_from_before_a_compaction_misses_no_rel
     let lease = ns.lease("orders").await;
     compact(&plane, lease["metadata"]["resourceVersion"].as_str().unwrap()).await;
     // The same watch, asked for by the test.
-    let path = proxy.seen().into_iter().rfind(is_watch).unwrap().path;
+    let path = proxy.seen().into_iter().rfind(is_lock_watch).unwrap().path;
     let request = http::Request::get(path).body(Vec::new()).unwrap();
     let told = ns.client.request_text(request).await.unwrap();
     let told: Value = serde_json::from_str(&told).unwrap();

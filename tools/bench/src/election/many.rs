@@ -38,7 +38,7 @@ pub(crate) fn many(stage: &Stage, streams: usize, is_watched: bool) -> Result<Ma
     } else {
         ("plain", &["--tick-ms=1000"][..])
     };
-    // A process watches all Leases of its namespace, so those of another measurement would add to its cost.
+    // A process with many streams watches all Leases of its namespace, so those of another measurement would add to its cost.
     let namespaces = [format!("{name}-one"), format!("{name}-many")];
     stage.namespaces(&namespaces)?;
     let one = stage.start_many(&namespaces[0], "one", "stream", 1, TTL, options);
