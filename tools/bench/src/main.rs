@@ -56,6 +56,8 @@ enum Command {
     Operator(operator::Options),
     /// Each store: locks per second, many streams, and the memory of `status`
     Stores(stores::Options),
+    /// The CPU time of `run` beside many other Leases
+    Beside(stores::beside::Options),
     /// Crashes on a real node, beside client-go and kube-lease-manager. Needs root
     ///
     /// Environment variables set the size. The defaults are `SAMPLES=8`, and with the operator, `TTLS='15 300'` and `KILLS=15`.
@@ -96,6 +98,7 @@ fn run(cli: Cli) -> Result<(), Error> {
         Command::Dashboard(options) => stores::dashboard::run(&options),
         Command::Operator(options) => operator::run(&options),
         Command::Stores(options) => stores::run(&options),
+        Command::Beside(options) => stores::beside::run(&options),
         Command::Crash => crash(),
         Command::Follow { kubeconfig, lease } => election::follow(&kubeconfig, &lease),
         Command::Reconcile(options) => controller::run(options),
