@@ -1,14 +1,15 @@
 //! [`DeadLetters`]: failed events, kept in a collection. Their format must stay compatible: see `docs/checkpoints.md`.
 
-use std::panic::AssertUnwindSafe;
+use std::{panic::AssertUnwindSafe, time::Duration};
 
-use futures_util::FutureExt;
+use futures_util::{FutureExt, TryStreamExt};
 use mongodb::{
     Collection, Database,
-    bson::{Binary, DateTime, Document, RawDocumentBuf, doc, spec::BinarySubtype},
+    bson::{Binary, Bson, DateTime, Document, RawDocumentBuf, doc, spec::BinarySubtype},
     change_stream::event::ChangeStreamEvent,
 };
 use serde::de::DeserializeOwned;
+use tokio::time::Instant;
 
 use super::{
     checkpoint::{CHECKPOINTS, own_collection},
@@ -30,6 +31,10 @@ const POSITION_MAX: usize = 300;
 const PART_SIZE: usize = 8_000_000;
 /// A letter omits a larger `ns` or `documentKey`, which might exceed MongoDB's size or nesting limit. The stored event still has it.
 const FIELD_MAX: usize = 1000;
+/// A replay reads at most this many letters at once.
+const PAGE_MAX: i64 = 100;
+/// A replay uses a page only for this long, so that a slow handler does not get letters that somebody has deleted meanwhile.
+const PAGE_LIFE: Duration = Duration::from_secs(1);
 
 /// Failed events, in the collection `_leasewarden_dead_letters` of a database. Pass this to
 /// [`Follower::dead_letters`](super::Follower::dead_letters).
@@ -103,34 +108,43 @@ impl DeadLetters {
         stream: &str,
         mut handler: impl AsyncFnMut(ChangeStreamEvent<T>) -> Result<(), HandlerError>,
     ) -> Result<u64, FollowError> {
-        let (mut position, mut left) = (String::new(), 0);
-        while let Some(letter) = self.next(stream, &position).await? {
-            position = letter.position;
-            let id = |part| id(stream, &position, part);
-            if !letter.is_complete {
-                left += 1;
-                continue;
+        let (mut position, mut left, mut size) = (String::new(), 0, 1);
+        loop {
+            let (page, read) = (self.page(stream, &position, size).await?, Instant::now());
+            if page.is_empty() {
+                break;
             }
-            let bytes = self.bytes(stream, &position, letter.parts).await?;
-            // Catch panics, so that later letters are still replayed. A panic may be the reason that this event became a letter.
-            let attempt = async { handler(decode(&RawDocumentBuf::from_bytes(bytes)?)?).await };
-            let result = AssertUnwindSafe(attempt).catch_unwind().await;
-            if let Err(error) = result.unwrap_or_else(|panic| Err(panicked("the handler", &*panic))) {
-                let error = summarize(&*error);
-                tracing::warn!(target: CHANGE_STREAM, %stream, %error, "a dead letter of {stream} has failed again, at the position {}", shorten(&position, POSITION_MAX));
-                let update = self
-                    .collection
-                    .update_one(doc! { "_id": id(0) }, doc! { "$set": { "error": error } });
-                within(WRITE_DEADLINE, update).await?;
-                left += 1;
-                continue;
-            }
-            for part in 0..letter.parts {
-                within(
-                    WRITE_DEADLINE,
-                    self.collection.delete_one(doc! { "_id": id(part) }),
-                )
-                .await?;
+            size = PAGE_MAX.min(2 * size);
+            for (used, letter) in (0..).zip(page) {
+                if used > 0 && read.elapsed() > PAGE_LIFE {
+                    // Read only as many letters as the handler gets through.
+                    size = used;
+                    break;
+                }
+                position.clone_from(&letter.position);
+                let (id, parts) = (|part| id(stream, &position, part), letter.parts);
+                if !letter.is_complete {
+                    left += 1;
+                    continue;
+                }
+                let bytes = self.bytes(stream, letter).await?;
+                // Catch panics, so that later letters are still replayed. A panic may be the reason that this event became a letter.
+                let attempt = async { handler(decode(&RawDocumentBuf::from_bytes(bytes)?)?).await };
+                let result = AssertUnwindSafe(attempt).catch_unwind().await;
+                if let Err(error) = result.unwrap_or_else(|panic| Err(panicked("the handler", &*panic))) {
+                    let error = summarize(&*error);
+                    tracing::warn!(target: CHANGE_STREAM, %stream, %error, "a dead letter of {stream} has failed again, at the position {}", shorten(&position, POSITION_MAX));
+                    let update = self
+                        .collection
+                        .update_one(doc! { "_id": id(0) }, doc! { "$set": { "error": error } });
+                    within(WRITE_DEADLINE, update).await?;
+                    left += 1;
+                    continue;
+                }
+                for part in 0..parts {
+                    let delete = self.collection.delete_one(doc! { "_id": id(part) });
+                    within(WRITE_DEADLINE, delete).await?;
+                }
             }
         }
         if position.is_empty() && !self.has_checkpoint(stream).await {
@@ -148,22 +162,24 @@ impl DeadLetters {
         matches!(found, Ok(Some(_)))
     }
 
-    /// Finds the next letter. Each letter takes a query of its own, because a cursor would expire under a slow handler.
-    async fn next(&self, stream: &str, after: &str) -> Result<Option<Letter>, FollowError> {
+    /// Reads the next letters. A negative limit asks for one batch of at most 16 MB, and leaves no cursor that could expire.
+    async fn page(&self, stream: &str, after: &str, size: i64) -> Result<Vec<Letter>, FollowError> {
         let letters = self.collection.clone_with_type::<Letter>();
-        let fields = doc! { "position": "$_id.position", "parts": true, "complete": true };
-        let find = letters
-            .find_one(letters_after(stream, after))
-            .sort(doc! { "_id": 1 });
-        within(WRITE_DEADLINE, find.projection(fields)).await
+        let fields = doc! { "position": "$_id.position", "parts": true, "complete": true, "event": true };
+        let find = letters.find(letters_after(stream, after)).projection(fields);
+        let find = find.sort(doc! { "_id": 1 }).limit(-size);
+        within(WRITE_DEADLINE, async { find.await?.try_collect().await }).await
     }
 
-    async fn bytes(&self, stream: &str, position: &str, parts: i32) -> Result<Vec<u8>, FollowError> {
-        let mut bytes = Vec::new();
-        for part in 0..parts {
+    async fn bytes(&self, stream: &str, letter: Letter) -> Result<Vec<u8>, FollowError> {
+        let mut bytes = match letter.event {
+            Bson::Binary(first) => first.bytes,
+            _ => Vec::new(),
+        };
+        for part in 1..letter.parts {
             let find = self
                 .collection
-                .find_one(doc! { "_id": id(stream, position, part) });
+                .find_one(doc! { "_id": id(stream, &letter.position, part) });
             let stored = within(WRITE_DEADLINE, find.projection(doc! { "event": true })).await?;
             // If a part is missing, the BSON has the wrong length. The parse error then becomes the letter's error.
             bytes.extend(
@@ -184,6 +200,9 @@ struct Letter {
     parts: i32,
     #[serde(rename = "complete")]
     is_complete: bool,
+    /// Part 0 of the event.
+    #[serde(default)]
+    event: Bson,
 }
 
 /// A filter for part 0 of each letter of `stream` after `position`. An empty position matches all letters.

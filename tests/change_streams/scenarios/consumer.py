@@ -46,6 +46,8 @@ pool = ThreadPoolExecutor()
 def accept(event: Mapping[str, Any], session: ClientSession | None = None) -> None:
     order = event["documentKey"]["_id"] if "documentKey" in event else 0
     if order == settings.get("refuse") or ("fail_every" in settings and next(calls) % settings["fail_every"] == 0):
+        if "deletes_letter" in settings:
+            home["_leasewarden_dead_letters"].delete_one({"documentKey._id": settings["deletes_letter"]})
         time.sleep(settings.get("slow", 0))
         raise (Panic if settings.get("panics") else ValueError)(f"refused by process {os.getpid()}")
     if order == settings.get("hang"):

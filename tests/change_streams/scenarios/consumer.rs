@@ -66,6 +66,8 @@ pub(super) struct Settings {
     refuse: Option<i32>,
     /// Each refusal takes this many seconds, and so does each call of the failure hook.
     slow: u64,
+    /// Before a refusal, it deletes the dead letter of this order.
+    deletes_letter: Option<i32>,
     /// It refuses with a panic. In Python, that is a `BaseException`, as PyO3 raises it.
     panics: bool,
     /// It never returns from this order.
@@ -269,6 +271,10 @@ impl Consumer {
         if self.settings.refuse == Some(order)
             || self.settings.fail_every.is_some_and(|n| call.is_multiple_of(n))
         {
+            if let Some(order) = self.settings.deletes_letter {
+                let letters = self.home.collection::<Document>("_leasewarden_dead_letters");
+                letters.delete_one(doc! { "documentKey._id": order }).await?;
+            }
             sleep(Duration::from_secs(self.settings.slow)).await;
             let refusal = format!("refused by process {}", std::process::id());
             assert!(!self.settings.panics, "{refusal}");

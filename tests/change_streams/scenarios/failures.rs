@@ -1,12 +1,12 @@
 //! Rows for the failure hook and for dead letters.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures_util::TryStreamExt;
 use leasewarden_harness::eventually_within;
 use mongodb::{
     Collection,
-    bson::{DateTime, Document, RawDocument, RawDocumentBuf, doc, rawdoc},
+    bson::{Binary, DateTime, Document, RawDocument, RawDocumentBuf, doc, rawdoc, spec::BinarySubtype},
 };
 use serde_json::{Value, json};
 use tokio::time::sleep;
@@ -287,6 +287,45 @@ pub(super) async fn dead_letters_are_replayed_by_both_languages(mut scene: Scene
     scene.change_language();
     replay_all(&scene).await;
     scene.handled([1, 3, 2]).await;
+}
+
+pub(super) async fn a_replay_reads_pages_and_notices_a_deletion(scene: Scene<'_>) {
+    let letter = |order: i32| {
+        let event = rawdoc! { "_id": {}, "operationType": "delete", "documentKey": { "_id": order } };
+        doc! {
+            "_id": { "stream": STREAM, "position": format!("{order:04X}"), "part": 0 },
+            "complete": true,
+            "parts": 1,
+            "documentKey": { "_id": order },
+            "event": Binary { subtype: BinarySubtype::Generic, bytes: event.into_bytes() },
+        }
+    };
+    let letters = letters(&scene);
+    letters.insert_many((1..=300).rev().map(letter)).await.unwrap();
+
+    // The letters 2 and 3 are on the same page.
+    let (settings, begun) = (
+        json!({"replay": true, "refuse": 2, "deletes_letter": 3, "slow": 2}),
+        Instant::now(),
+    );
+    scene.spawn(&settings).await.leaves(1).await;
+    let seconds = begun.elapsed().as_secs();
+    scene.handled([1].into_iter().chain(4..=300)).await;
+
+    let top = letters
+        .client()
+        .database("admin")
+        .run_command(doc! { "top": 1 })
+        .await;
+    let top = serde_json::to_value(top.unwrap()).unwrap();
+    let queries = top["totals"][letters.namespace().to_string()]["queries"]["count"]
+        .as_u64()
+        .unwrap();
+    // On a slow machine, a page may expire each second. Then seven queries bring the pages back to their full size.
+    assert!(
+        (3..12 + 7 * seconds).contains(&queries),
+        "{queries} queries in {seconds} s"
+    );
 }
 
 pub(super) async fn a_panic_is_a_failure_like_any_other(scene: Scene<'_>) {

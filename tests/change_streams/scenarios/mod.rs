@@ -98,6 +98,7 @@ const TABLE: &[Row] = table! {
     the_hook_retries_stops_and_skips: Plain, Transactions;
     the_checkpoint_waits_for_the_dead_letter: Plain, Transactions;
     dead_letters_are_replayed_by_both_languages: Plain, Swapped;
+    a_replay_reads_pages_and_notices_a_deletion: Plain;
     a_panic_is_a_failure_like_any_other: Transactions;
     a_dead_letter_holds_more_than_16_mb: Plain, Swapped;
     a_dead_letter_holds_invalid_text: Plain;

@@ -1,7 +1,8 @@
 """Keeps skipped events in a collection, and replays them. Its format is a promise: see docs/checkpoints.md."""
 
 import logging
-from collections.abc import Callable
+import time
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from datetime import UTC, datetime
 from typing import Any
@@ -22,6 +23,9 @@ from ._requests import DEADLINE
 _PART = 8_000_000
 # A larger key might be nested too deeply for the letter. The event has it anyway.
 _FIELD_MAX = 1000
+_PAGE_MAX = 100
+# A replay uses a page only for so many seconds, so that a slow handler gets no letters that were deleted meanwhile.
+_PAGE_LIFE = 1
 
 _log = logging.getLogger("leasewarden")
 
@@ -71,7 +75,7 @@ class DeadLetters:
             raise TypeError(f"the stream must be a string, but is {stream!r}")
         check_function("the handler", handler)
         position, left = "", 0
-        while letter := self._next(stream, position):
+        for letter in self._read(stream):
             position = letter["_id"]["position"]
             if not (letter["complete"] and self._replay(letter, stream, position, handler)):
                 left += 1
@@ -86,11 +90,23 @@ class DeadLetters:
             return own_collection(self._letters.database, CHECKPOINTS).find_one({"_id": stream}) is not None
         return False
 
-    def _next(self, stream: str, position: str) -> Document | None:
-        # A cursor would time out under a slow handler.
-        later = {"$gt": _id(stream, position, 0)["_id"], "$lt": _id(stream, "~", 0)["_id"]}  # positions are hexadecimal
-        with pymongo.timeout(DEADLINE):
-            return self._letters.find_one({"_id": later, "_id.part": 0}, sort=[("_id", 1)])
+    def _read(self, stream: str) -> Iterator[Document]:
+        after, size = _id(stream, "", 0)["_id"], 1
+        end = _id(stream, "~", 0)["_id"]  # positions are hexadecimal
+        while True:
+            query = {"_id": {"$gt": after, "$lt": end}, "_id.part": 0}
+            # A negative limit asks for one batch of at most 16 MB, and leaves no cursor that could time out.
+            with pymongo.timeout(DEADLINE):
+                page = list(self._letters.find(query, sort=[("_id", 1)], limit=-size))
+            if not page:
+                return
+            read, size = time.monotonic(), min(2 * size, _PAGE_MAX)
+            for used, letter in enumerate(page, 1):
+                yield letter
+                after = letter["_id"]
+                if time.monotonic() - read > _PAGE_LIFE:
+                    size = used
+                    break
 
     def _replay(self, letter: Document, stream: str, position: str, handler: Callable[[Any], object]) -> bool:
         ids = [_id(stream, position, part) for part in range(letter["parts"])]
