@@ -2,6 +2,8 @@
 //!
 //! Both read the same backlog, in turns. Each reading has a process of its own, for its peak memory.
 
+mod replay;
+
 use std::{cell::Cell, env, hint::black_box, process, time::Instant};
 
 use clap::Args;
@@ -31,6 +33,12 @@ pub(crate) struct Options {
     /// The size of the small backlog. The large one has ten times as many events. Handlers that write get a 25th of each
     #[arg(long, default_value_t = 50_000)]
     events: u32,
+    /// How many dead letters to replay
+    #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..))]
+    letters: u32,
+    /// Measure only the replay of dead letters
+    #[arg(long)]
+    only_replay: bool,
     /// How often to read each backlog
     #[arg(long, default_value_t = 3)]
     rounds: u32,
@@ -90,7 +98,11 @@ pub(crate) async fn run(options: &Options) -> Result<()> {
     }
     setup::install(["mongod"])?;
     let mongo = Mongo::replica_set().await;
-    println!("| source | events | reader | per second | ratio to the first | peak MiB |");
+    replay::compare(&mongo, options.letters, options.rounds).await?;
+    if options.only_replay {
+        return Ok(());
+    }
+    println!("\n| source | events | reader | per second | ratio to the first | peak MiB |");
     println!("|---|---|---|---|---|---|");
     let orders = mongo.collection("orders").await;
     let start = orders.watch().await?.resume_token();

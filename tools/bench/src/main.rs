@@ -46,7 +46,7 @@ enum Command {
         #[arg(long)]
         json: bool,
     },
-    /// A follower of a change stream, beside the driver's bare loop
+    /// A follower of a change stream, and a replay of dead letters, beside the driver's bare loop
     ChangeStreams(change_streams::Options),
     /// A change stream in 1, 2 and 4 parts, with a handler that waits
     Parts(parts::Options),
