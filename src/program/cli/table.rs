@@ -66,11 +66,12 @@ impl Table {
 
     /// The first row of the first call is the header.
     pub(crate) fn print(&mut self, rows: &[Vec<String>]) -> io::Result<()> {
-        let mut out = io::stdout().lock();
+        let mut out = io::BufWriter::new(io::stdout().lock());
         let before = self.omitted();
         for line in self.lines(rows) {
             writeln!(out, "{line}")?;
         }
+        out.flush()?;
         if self.omitted() != before {
             note(format!("add `| cat` to see {}", self.omitted().join(", ")));
         }
