@@ -21,7 +21,7 @@ const INTERVAL_MAX: Duration = Duration::from_secs(60);
 pub(super) async fn follow(leases: &LeaseReader, selection: &Selection, board: &Sender<Board>) -> Infallible {
     loop {
         let begun = Instant::now();
-        let pause = match leases.declared(selection.all_namespaces).await {
+        let pause = match leases.declared(selection.all_namespaces, None).await {
             Ok(declared) => {
                 // Add streams without a Lease only if there is no selector, because a selector matches the labels of Leases.
                 board.send_modify(|board| board.declare(declared, selection.labels.is_none()));

@@ -30,14 +30,12 @@ pub(super) async fn check(streams: &LeaseReader, leases: &[ObservedLease]) -> Ve
         .filter(|lease| !lease.is_hidden && lease.lock.end(streams.now()).is_none())
         .filter(|lease| lease.foreign.is_none() && !lease.lock.phase(streams.now()).is_flagged_hold())
         .collect();
-    if held.is_empty() {
-        return Vec::new();
-    }
-    let objects = match streams
-        .api::<ChangeStreamLeader>(false)
-        .list(&ListParams::default())
-        .await
-    {
+    let params = match held[..] {
+        [] => return Vec::new(),
+        [lease] => resource::of_stream(lease.stream()),
+        _ => ListParams::default(),
+    };
+    let objects = match streams.api::<ChangeStreamLeader>(false).list(&params).await {
         Ok(list) => list.items,
         Err(kube::Error::Api(status)) if status.code == 404 => Vec::new(),
         Err(error) => return vec![Hint(format!("cannot check crash takeover: {}", explain(error)))],

@@ -46,7 +46,7 @@ pub(super) async fn check(
             ));
         }
         // Ignore an error here. The check of the operator reports why the ChangeStreamLeaders cannot be read.
-        let declared = streams.declared(false).await.unwrap_or_default();
+        let declared = streams.declared(false, Some(only)).await.unwrap_or_default();
         if let [row] = &mut rows[..] {
             row.is_declared = declared
                 .iter()

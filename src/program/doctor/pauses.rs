@@ -2,8 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use kube::api::ListParams;
-
 use super::crash_takeover::first_few;
 use crate::{
     StreamName,
@@ -20,12 +18,12 @@ use crate::{
 /// Checks the stream that the user has named, or else all. Those with the same message share a finding.
 pub(super) async fn check(streams: &LeaseReader, only: Option<&StreamName>) -> Vec<Finding> {
     let objects = streams.api::<ChangeStreamLeader>(false);
+    let params = only.map_or_default(|only| resource::of_stream(only.as_str()));
     // Ignore an error here. The check of the operator reports why the ChangeStreamLeaders cannot be read.
-    let objects = objects.list(&ListParams::default()).await.into_iter().flatten();
+    let objects = objects.list(&params).await.into_iter().flatten();
     let mut problems = BTreeMap::<_, Vec<_>>::new();
     for ChangeStreamLeader { spec, status, .. } in objects {
-        if only.is_none_or(|only| only.as_str() == spec.stream_name)
-            && let Some(ready) = status.and_then(|status| resource::condition(&status, READY))
+        if let Some(ready) = status.and_then(|status| resource::condition(&status, READY))
             && matches!(
                 ready.reason,
                 Some(PauseNotEnabled | RequestRefused | LeaderDoesNotStop)

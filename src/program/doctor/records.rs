@@ -1,6 +1,6 @@
 //! The checks for Redis, MongoDB and a file. Each store adds checks of its own settings.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::SystemTime};
 
 use super::{
     timing::{clock_difference, latency, long_hold, unreachable},
@@ -8,13 +8,13 @@ use super::{
 };
 use crate::{
     LockError, StreamName, Ttl,
-    lock::explain_pause,
+    lock::{backend_of, explain_pause},
     program::{
         admin::{
             Admin,
             Finding::{self, Fix, Hint},
         },
-        observe::{Reader, Selection, lease::LONGEST_TTL},
+        observe::{ObservedStream, Reader, Selection, lease::LONGEST_TTL},
     },
 };
 
@@ -49,28 +49,16 @@ pub(super) async fn check(store: Arc<dyn Admin>, only: Option<&StreamName>, ttl:
     };
     findings.push(latency("the store", ttl, request).await);
     findings.extend(store.check().await);
-    match store.records().await {
-        Ok(records) => findings.extend(records.iter().filter_map(|(stream, lock)| {
-            let record = &lock.state;
-            if record.expired || only.is_some_and(|only| only != stream) {
-                return None;
-            }
-            let left = record.expires_at?.duration_since(now).ok()?;
-            let remedy = "free it with `leasewarden release --force`";
-            let blocks = || long_hold(&record.holder, &format!("the lock of {stream}"), left, remedy);
-            let pause = explain_pause(stream.as_str(), &record.holder).map(Hint);
-            let is_hold = lock.work.as_ref().is_some_and(|work| work.minimum_hold);
-            pause.or_else(|| (left > LONGEST_TTL && !is_hold).then(blocks))
-        })),
-        Err(error) => findings.push(Hint(format!("cannot check the locks: {error}"))),
-    }
     let selection = Selection {
         stream: only.cloned(),
         ..Selection::default()
     };
     let reader = Reader::Records(Arc::clone(&store));
-    // Ignore an error here. It would repeat the one that `store.records()` has reported above.
-    let mut streams = reader.list(&selection).await.unwrap_or_default();
+    let mut streams = reader.list(&selection).await.unwrap_or_else(|error| {
+        findings.push(Hint(format!("cannot check the locks: {error}")));
+        Vec::new()
+    });
+    findings.extend(streams.iter().filter_map(|stream| stuck(stream, now)));
     if work::wait_for_takeovers(&streams, reader.now().await).await {
         streams = reader.list(&selection).await.unwrap_or(streams);
     }
@@ -86,12 +74,30 @@ pub(super) async fn check(store: Arc<dyn Admin>, only: Option<&StreamName>, ttl:
     findings
 }
 
+fn stuck(stream: &ObservedStream, now: SystemTime) -> Option<Finding> {
+    let (name, holder) = (&stream.name, stream.holder()?);
+    let left = SystemTime::from(stream.expires_at?).duration_since(now).ok()?;
+    let remedy = "free it with `leasewarden release --force`";
+    let blocks = || long_hold(holder, &format!("the lock of {name}"), left, remedy);
+    let is_hold = stream.work.as_ref().is_some_and(|work| work.minimum_hold);
+    let pause = explain_pause(name, holder).map(Hint);
+    pause.or_else(|| (left > LONGEST_TTL && !is_hold).then(blocks))
+}
+
 /// The finding for a stream without a record. These stores delete a released lock, so only the name of its stream may be left.
 async fn without_record(store: &dyn Admin, stream: &StreamName) -> Finding {
+    let between_runs = Hint(format!(
+        "nobody leads {stream}. That is normal between the runs of a job. Otherwise, check whether its replicas run"
+    ));
+    if store.unused().is_none()
+        && let Some(backend) = store.locks().ok().and_then(|locks| backend_of(&*locks))
+        && matches!(backend.has_stream(stream).await, Ok(true))
+    {
+        return between_runs;
+    }
+    // A typo needs all names. They also help a user who lacks the rights for the request above.
     match store.names().await {
-        Ok(names) if names.contains(stream) => Hint(format!(
-            "nobody leads {stream}. That is normal between the runs of a job. Otherwise, check whether its replicas run"
-        )),
+        Ok(names) if names.contains(stream) => between_runs,
         Ok(names) => {
             let problem = format!("there is no stream {:?} in this store", stream.as_str());
             unknown::hint(&problem, stream, names.iter().map(StreamName::as_str))

@@ -280,9 +280,14 @@ impl LeaseReader {
     }
 
     /// The streams that people have declared, as their objects show them.
-    pub(crate) async fn declared(&self, everywhere: bool) -> kube::Result<Vec<ObservedStream>> {
+    pub(crate) async fn declared(
+        &self,
+        everywhere: bool,
+        only: Option<&StreamName>,
+    ) -> kube::Result<Vec<ObservedStream>> {
         let (label, value) = resource::DISCOVERED;
-        let params = ListParams::default().labels(&format!("{label}!={value}"));
+        let params = only.map_or_default(|only| resource::of_stream(only.as_str()));
+        let params = params.labels(&format!("{label}!={value}"));
         let mut rows = Vec::new();
         let add = |object| rows.push(resource::recorded(&object));
         for_each(self.api(everywhere), params, add).await?;
