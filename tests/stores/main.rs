@@ -17,6 +17,8 @@ mod mongodb;
 #[cfg(any(feature = "mongodb", feature = "redis"))]
 mod network;
 #[cfg(all(feature = "cli", target_os = "linux"))]
+mod one_stream;
+#[cfg(all(feature = "cli", target_os = "linux"))]
 mod pause;
 #[cfg(all(feature = "cli", target_os = "linux"))]
 mod placement;
