@@ -145,7 +145,7 @@ fmt-check:
 	@$(MAKE) fmt FMT=--check
 
 lint-scripts:
-	$(call tool,shellcheck) .ci/run hack/*.sh clients/bash/*.sh tests/clients/programs/*.sh
+	$(call tool,shellcheck) .ci/run hack/*.sh clients/bash/*.sh tests/clients/programs/*.sh tools/bench/clients/*.sh
 	$(call tool,actionlint) -shellcheck $(call tool,shellcheck)
 	hack/dockerfile.sh
 

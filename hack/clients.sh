@@ -6,6 +6,7 @@
 #                                                 With `previous`, both are those of the previous release
 #   hack/clients.sh recipe NAME [previous]        builds examples/NAME as its page says, or tests/clients/jest, and prints the folder.
 #                                                 With `previous`, the example is that of the previous release, but the package is today's
+#   hack/clients.sh rivals LANGUAGE               installs the other libraries of `make bench ARGS=clients`, and prints their folder
 #   hack/clients.sh lint                          lints the packages, and the other Python and JavaScript files
 #
 # Installations are kept in ${LEASEWARDEN_CACHE:-~/.cache/leasewarden}, and are used again until a source changes.
@@ -123,6 +124,14 @@ recipe() { # source, language, folder
     esac
 }
 
+rivals() { # language, folder
+    case $1 in
+        python) python3 -m pip install --quiet --target "$2" --requirement tools/bench/clients/requirements.txt ;;
+        node) need node node npm && mkdir "$2" && cp tools/bench/clients/package.json "$2" && npm install --ignore-scripts --prefix "$2" ;;
+        java) need mvn mvn javac && mvn --quiet --batch-mode --file tools/bench/clients/pom.xml dependency:copy-dependencies "-DoutputDirectory=$2" ;;
+    esac
+}
+
 install_python_linters() { python3 -m pip install --quiet --no-compile --target "$1" --requirement hack/lint-requirements.txt; }
 
 install_node_linters() {
@@ -150,7 +159,7 @@ lint() {
     "$folder/bin/ruff" check --no-cache "${files[@]}"
     "$folder/bin/ruff" format --no-cache --diff "${files[@]}"
     mapfile -t files < <(sources '*.py' ':!hack/recording.py' ':!examples/fastapi' ':!examples/django' ':!tests/clients/programs/mistakes.py')
-    PYTHONPATH=$folder python3 -m mypy --strict --cache-dir "$work/mypy" "${files[@]}"
+    PYTHONPATH=$folder:$(hack/clients.sh rivals python) python3 -m mypy --strict --cache-dir "$work/mypy" "${files[@]}"
     # APScheduler has no types.
     PYTHONPATH=$folder:$(hack/clients.sh recipe fastapi)/libraries python3 -m mypy --strict --cache-dir "$work/mypy" \
         --disable-error-code import-untyped examples/fastapi
@@ -173,7 +182,10 @@ lint() {
     hack/clients.sh recipe express >/dev/null
 
     # This compiles the package and the tests with -Xlint:all -Werror.
-    hack/clients.sh install java >/dev/null
+    folder=$(hack/clients.sh install java)
+    need mvn mvn javac
+    # The libraries' own annotations are not all on the class path.
+    javac -Xlint:all,-classfile -Werror -cp "$folder/leasewarden.jar:$(hack/clients.sh rivals java)/*" -d "$work/bench" tools/bench/clients/*.java
 }
 
 case ${1:-} in
@@ -205,9 +217,13 @@ case ${1:-} in
         cached "$2" "$package${release:-$(sources "$source" | git hash-object --stdin-paths)}" recipe "$source" "$language"
         echo "$folder"
         ;;
+    rivals)
+        cached "rivals-${2:?python, node or java}" "$(cat tools/bench/clients/{requirements.txt,package.json,pom.xml})" rivals "$2"
+        echo "$folder"
+        ;;
     lint) lint ;;
     *)
-        echo "clients: use build FOLDER, install LANGUAGE, recipe NAME or lint" >&2
+        echo "clients: use build FOLDER, install LANGUAGE, recipe NAME, rivals LANGUAGE or lint" >&2
         exit 2
         ;;
 esac

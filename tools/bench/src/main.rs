@@ -3,6 +3,7 @@
 //! Each subcommand starts its own runtime, because the number of threads is part of what it measures.
 
 mod change_streams;
+mod clients;
 mod controller;
 mod election;
 mod operator;
@@ -58,6 +59,8 @@ enum Command {
     Stores(stores::Options),
     /// The CPU time of `run` beside many other Leases
     Beside(stores::beside::Options),
+    /// A plain lock through each client of `serve`, beside bare requests and other libraries
+    Clients(clients::Options),
     /// Crashes on a real node, beside client-go and kube-lease-manager. Needs root
     ///
     /// Environment variables set the size. The defaults are `SAMPLES=8`, and with the operator, `TTLS='15 300'` and `KILLS=15`.
@@ -99,6 +102,7 @@ fn run(cli: Cli) -> Result<(), Error> {
         Command::Operator(options) => operator::run(&options),
         Command::Stores(options) => stores::run(&options),
         Command::Beside(options) => stores::beside::run(&options),
+        Command::Clients(options) => clients::run(&options),
         Command::Crash => crash(),
         Command::Follow { kubeconfig, lease } => election::follow(&kubeconfig, &lease),
         Command::Reconcile(options) => controller::run(options),

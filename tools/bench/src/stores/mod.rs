@@ -7,6 +7,6 @@ mod many;
 mod run;
 mod speed;
 mod status;
-mod store;
+pub(crate) mod store;
 
 pub(crate) use run::{Options, run};

@@ -99,12 +99,21 @@ impl Store {
     /// A subcommand of `leasewarden` for this store.
     pub(crate) fn command(&self, name: &str) -> Command {
         let mut command = leasewarden(&[name]);
-        match self.kind {
-            Kind::Redis | Kind::MongoDB => command.args(["--store", &self.address]),
-            Kind::SQLite => command.arg(format!("--store=local:{}", self.address)),
-            Kind::Kubernetes => command.args(["--kubeconfig", &self.address, "--namespace", NAMESPACE]),
-        };
+        command.args(self.arguments());
         command
+    }
+
+    /// The options that choose this store.
+    pub(crate) fn arguments(&self) -> Vec<String> {
+        let address = &self.address;
+        match self.kind {
+            Kind::Redis | Kind::MongoDB => vec![format!("--store={address}")],
+            Kind::SQLite => vec![format!("--store=local:{address}")],
+            Kind::Kubernetes => vec![
+                format!("--kubeconfig={address}"),
+                format!("--namespace={NAMESPACE}"),
+            ],
+        }
     }
 }
 
