@@ -13,7 +13,6 @@ from time import perf_counter, sleep
 import filelock
 import redis
 import redis.asyncio
-
 from leasewarden import aio, lock
 
 Times = list[tuple[float, float]]

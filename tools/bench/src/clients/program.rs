@@ -69,12 +69,12 @@ impl Client {
     }
 
     /// How long its compiler needs to optimize the code of all sides.
-    pub(super) fn warm_up(self) -> Duration {
-        Duration::from_secs(match self {
+    pub(super) fn warm_up_seconds(self) -> u64 {
+        match self {
             Self::Java => 15,
             Self::Node => 2,
             Self::Python | Self::Asyncio | Self::Bash => 0,
-        })
+        }
     }
 
     /// Returns the command of its program, which uses the sources in `checkout`, and never an installed client. It needs the folder `work`.
@@ -112,7 +112,13 @@ impl Client {
                         .env("CLASSPATH", &path),
                 )?;
                 program = command("java");
-                program.arg("TakeLocks").env("CLASSPATH", path);
+                // A log entry has two lines by default, and only the second would show that it is about a wait.
+                program
+                    .args([
+                        "-Djava.util.logging.SimpleFormatter.format=%5$s%6$s%n",
+                        "TakeLocks",
+                    ])
+                    .env("CLASSPATH", path);
             }
             Self::Bash => {
                 program = command("bash");

@@ -35,6 +35,9 @@ pub(crate) struct Options {
     /// How long to measure each row, after its warm-up
     #[arg(long, default_value_t = 2, value_parser = value_parser!(u64).range(1..))]
     seconds: u64,
+    /// How long each program runs before its first row. Default: 15 for Java, and 2 for Node.js
+    #[arg(long, value_name = "SECONDS")]
+    warm_up: Option<u64>,
     /// Another `leasewarden` than the one that was built with this benchmark
     #[arg(long, value_name = "FILE")]
     program: Option<PathBuf>,
@@ -141,6 +144,7 @@ impl Stage {
                 client.rival(self.store.kind, load.is_shared),
             ]
         };
+        let warm_up = Duration::from_secs(options.warm_up.unwrap_or(client.warm_up_seconds()));
         let mut running = None;
         let mut row = |load: Load| {
             // After a failure, the next row gets a new program.
@@ -148,16 +152,13 @@ impl Stage {
                 program
             } else {
                 let mut program = Program::start(prepared, &self.url, &self.store.address)?;
-                turns::take(
-                    &mut program,
-                    sides(Load::ALONE),
-                    Load::ALONE,
-                    (1, client.warm_up()),
-                )?;
+                turns::take(&mut program, sides(Load::ALONE), Load::ALONE, (1, warm_up))?;
                 program
             };
-            // The first round starts threads, opens connections, and creates the locks' records.
-            turns::take(&mut program, sides(load), load, (1, Duration::ZERO))?;
+            // The first round starts threads, opens connections, and creates the locks' records. For a shared lock, the row before has done so.
+            if !load.is_shared {
+                turns::take(&mut program, sides(load), load, (1, Duration::ZERO))?;
+            }
             let time = Duration::from_secs(options.seconds);
             let measured = turns::take(&mut program, sides(load), load, (2, time))?;
             running = Some(program);

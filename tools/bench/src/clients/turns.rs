@@ -19,9 +19,10 @@ impl Load {
         is_shared: false,
     };
 
-    /// Many callers need a while until all are under way.
+    /// Many callers need a while until all are under way. On a shared lock, a turn must also span several polls of a rival.
     fn turn(self) -> Duration {
-        Duration::from_millis(if self.callers > 10 { 250 } else { 100 })
+        let time = Duration::from_millis(if self.callers > 10 { 250 } else { 100 });
+        if self.is_shared { 4 * time } else { time }
     }
 }
 
@@ -115,6 +116,6 @@ mod tests {
         let steady = side(false, &[quick; 3]);
         assert_eq!(steady.per_second(), 16.0);
         assert_eq!(side(false, &[quick, slow, quick]).ratios(&steady), (4.0, 1.0));
-        assert_eq!(side(true, &[&[1.25, 0.0625, 0.125]]).per_second(), 16.0);
+        assert_eq!(side(true, &[&[1.25, 0.25, 0.5]]).per_second(), 4.0);
     }
 }
