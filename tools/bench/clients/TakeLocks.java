@@ -77,7 +77,13 @@ final class TakeLocks {
         var request = HttpRequest.newBuilder(URI.create(url + "/v1/streams/" + name + "/" + action))
                 .header("Content-Type", "application/json")
                 .POST(HttpRequest.BodyPublishers.ofString("{\"instance\":\"" + name + "\"}"));
-        var reply = http.send(request.build(), HttpResponse.BodyHandlers.ofString());
+        HttpResponse<String> reply;
+        try {
+            reply = http.send(request.build(), HttpResponse.BodyHandlers.ofString());
+        } catch (IOException _) {
+            // The server closes a connection after 10 idle seconds, and the turns of the other sides can take that long.
+            reply = http.send(request.build(), HttpResponse.BodyHandlers.ofString());
+        }
         if (reply.statusCode() >= 300) {
             throw new IOException(reply.body());
         }

@@ -169,7 +169,8 @@ impl Program {
         );
         // Each caller of a shared lock may log its wait, which would hide the other warnings.
         let warnings = BufReader::new(log).lines().map_while(io::Result::ok);
-        let warnings = warnings.filter(|line| !line.contains("waiting for the lock"));
+        let warnings = warnings
+            .filter(|line| !line.contains("waiting for the lock") && !line.contains("--trace-warnings"));
         thread::spawn(|| warnings.for_each(|line| eprintln!("{line}")));
         let (sender, answers) = mpsc::channel();
         let mut lines = BufReader::new(process.take_stdout())

@@ -32,7 +32,7 @@ pub(crate) struct Options {
     /// The numbers of callers in one process, separated by commas. Several callers get a lock each, and then share one
     #[arg(long, value_delimiter = ',', default_value = "1,10,100", value_parser = value_parser!(u16).range(1..=100))]
     callers: Vec<u16>,
-    /// How long to measure each row, after its warm-up
+    /// How long to measure a row with one caller. The other rows get at least half of that
     #[arg(long, default_value_t = 2, value_parser = value_parser!(u64).range(1..))]
     seconds: u64,
     /// How long each program runs before its first row. Default: 15 for Java, and 2 for Node.js
@@ -159,7 +159,7 @@ impl Stage {
             if !load.is_shared {
                 turns::take(&mut program, sides(load), load, (1, Duration::ZERO))?;
             }
-            let time = Duration::from_secs(options.seconds);
+            let time = Duration::from_secs(options.seconds) / u32::from(load.callers.min(2));
             let measured = turns::take(&mut program, sides(load), load, (2, time))?;
             running = Some(program);
             cells(measured, sides(load)[2], load)
