@@ -208,7 +208,7 @@ public final class Leasewarden implements AutoCloseable {
             // This is no daemon, so that the JVM waits for it after the end of main.
             var thread = Thread.ofPlatform().name("leasewarden").daemon(false).start(() -> {
                 try {
-                    reports.withdraw(session, lines);
+                    reports.withdraw(session);
                 } finally {
                     end();
                 }

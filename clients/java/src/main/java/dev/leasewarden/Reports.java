@@ -98,10 +98,8 @@ final class Reports {
     }
 
     /** Gives up a session that waits. Its grant may be on the way, and the server would then take the close for a crash. */
-    void withdraw(String session, Lines lead) {
+    void withdraw(String session) {
         try {
-            // The outcome must not overtake the request that opens the session.
-            lead.awaitStatus(deadlineIn(DEADLINE_MS));
         } catch (IOException _) {
             // A slow server may have opened it all the same.
         }
