@@ -100,13 +100,7 @@ final class Reports {
     /** Gives up a session that waits. Its grant may be on the way, and the server would then take the close for a crash. */
     void withdraw(String session) {
         try {
-        } catch (IOException _) {
-            // A slow server may have opened it all the same.
-        }
-        try {
-            if (!lead.hasEnded()) {
-                post("outcome", session, ",\"outcome\":\"stopped\"", deadlineIn(DEADLINE_MS));
-            }
+            post("outcome", session, ",\"outcome\":\"stopped\"", deadlineIn(DEADLINE_MS));
         } catch (IOException _) {
             // No work has begun, and the close ends the wait in any case.
         }
