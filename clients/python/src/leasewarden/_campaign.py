@@ -14,28 +14,25 @@ import socket
 from collections.abc import Callable
 from contextlib import closing, suppress
 from http.client import HTTPException
-from threading import Event, Lock, Thread, current_thread, main_thread
+from threading import Event, Lock, Thread
 from typing import NoReturn, Protocol
 
 from ._clock import monotonic
 from ._endings import Cancelled, is_shutdown
-from ._options import Options, warn_once
+from ._latch import Latch
+from ._options import Options
 from ._reports import DEADLINE, Reports
-from ._server import Json, LockError
+from ._server import BRIEF, Json, LockError, parse_url
 from ._soon import call_soon
 from ._terms import SILENCE, Terms
 
 RETRY_PAUSE = 1
 # A plain lock logs a wait that is longer.
 QUIET_WAIT = 2
-# Python runs signal handlers only in the main thread, and does not wake that if another thread has got the signal.
-# That happens after Ctrl-Z, for example. So the main thread never sleeps for longer than this.
-SIGNAL_CHECK = 0.5
 # A job with a short hold still waits this long for the server's first line.
 _SHORTEST_SILENCE = 2
 # A lock that was lost before we read of it, or a server that is away, perhaps behind a gateway.
 _PASSING = {409, 502, 503, 504}
-NO_CLEAR = "`stopping` and `lost` stay set, so `clear` does nothing. Use an event of your own"
 
 _log = logging.getLogger("leasewarden")
 
@@ -46,26 +43,11 @@ class Flag(Protocol):
     def is_set(self) -> bool: ...
 
 
-class _Latch(Event):
-    def clear(self) -> None:
-        """Otherwise one part of the work could hide the end of the leadership from the others."""
-        warn_once(NO_CLEAR)
-
-    def wait(self, timeout: float | None = None) -> bool:
-        if current_thread() is not main_thread():
-            return super().wait(timeout)
-        end = math.inf if timeout is None else monotonic() + timeout
-        while not super().wait(min(end - monotonic(), SIGNAL_CHECK)):
-            if monotonic() >= end:
-                return False
-        return True
-
-
 class Campaign:
     """After it has set one of its events, it calls `notify`, from any thread."""
 
     def __init__(self, options: Options, shutdown: Flag | None, notify: Callable[[], None] = lambda: None) -> None:
-        self.stream, self._url, self._body = options.stream, options.url, options.body
+        self.stream, self.address, self._body = options.stream, parse_url(options.url), options.body
         self.ttl, self._kind = options.ttl, options.kind
         # When this replica became a standby. A loop of calls sets it to its own start.
         self.competing_since = monotonic()
@@ -73,8 +55,8 @@ class Campaign:
         # A server that has stood still may read a job's request after the hold of the same run has ended.
         is_due_once = options.wait == 0 and options.min_hold > 0
         self._first_silence = min(max(options.min_hold / 2, _SHORTEST_SILENCE), SILENCE) if is_due_once else SILENCE
-        self.reports = Reports(self.stream, self._url)
-        self.decided, self.stopping, self.lost, self._closed = _Latch(), _Latch(), _Latch(), Event()
+        self.reports = Reports(self.stream, self.address)
+        self.decided, self.stopping, self.lost, self._closed = Latch(), Latch(), Latch(), Latch()
         # A request to stop cannot cut the work short while the work has no way to know of it.
         self.may_see_stop = False
         # Whether the work has ever asked if it still leads.
@@ -107,10 +89,12 @@ class Campaign:
     def go_on(self, patience: float) -> None:
         """Takes a grant that arrives within `patience`, and leaves all else to a thread."""
         if self._terms and self._terms.has_grant(patience):
-            line, until = self._terms.next(SILENCE)
+            line, until = self._terms.next(BRIEF)
             if monotonic() < until:
                 self._begin(line, until)
-                return call_soon(self._start_threads)
+                # With a very short TTL, the first renewal cannot wait.
+                if self.remaining() > 1:
+                    return call_soon(self._start_threads)
         self._start_threads()
 
     def _start_threads(self) -> None:
@@ -249,8 +233,8 @@ class Campaign:
                 os.close(connection.detach())
         self._terms = None
         # The old events may be locked by threads that do not exist in the child.
-        self.reports = Reports(self.stream, self._url)
-        self.stopping = self.lost = self._closed = _Latch()
+        self.reports = Reports(self.stream, self.address)
+        self.stopping = self.lost = self._closed = Latch()
         self.lost.set()
         self._until, self._begin_lock, self._was_stopped = 0, Lock(), True
 
@@ -274,7 +258,7 @@ class Campaign:
     def _new_terms(self) -> Terms:
         wait = {} if self._deadline is None else {"wait_ms": math.ceil(self.time_left() * 1000)}
         kind = "nested" if self._kind and self._is_nested else self._kind
-        self._terms = Terms(self._url, self.stream, wait | self._body, kind, has_session=self._kind == "lock")
+        self._terms = Terms(self.address, self.stream, wait | self._body, kind, has_session=self._kind == "lock")
         return self._terms
 
     def _run(self) -> None:

@@ -195,7 +195,7 @@ def _lead(options: Options, shutdown: Event | None, *, logs_wait: bool = False) 
             campaign.decided.wait(QUIET_WAIT)
             campaign.log_wait()
         campaign.decided.wait()
-        note_hold(options, campaign)
+        note_hold(campaign)
         yield Leadership(campaign)
     except BaseException as error:
         campaign.end(error)

@@ -3,7 +3,7 @@
 import time
 
 from ._options import Seconds, check_name, milliseconds
-from ._server import Request
+from ._server import Request, parse_url
 
 # The server answers within a minute, even if its store does not.
 _TIMEOUT = 65
@@ -26,7 +26,7 @@ def release(stream: str, instance: str, *, url: str | None = None) -> None:
     """Frees the lock, if `instance` holds it."""
     check_name("stream", stream)
     check_name("instance", instance)
-    Request(url, stream, "release", {"instance": instance}).call(_TIMEOUT)
+    Request(parse_url(url), stream, "release", {"instance": instance}).call(_TIMEOUT)
 
 
 def _hold(url: str | None, stream: str, action: str, instance: str, ttl: Seconds) -> tuple[int, float]:
@@ -34,6 +34,6 @@ def _hold(url: str | None, stream: str, action: str, instance: str, ttl: Seconds
     check_name("instance", instance)
     claim = {"instance": instance, "ttl_ms": milliseconds("ttl", ttl)}
     sent = time.monotonic()  # count the time from before the request
-    request = Request(url, stream, action, claim)
+    request = Request(parse_url(url), stream, action, claim)
     grant = request.parse(request.call(_TIMEOUT), "token", "valid_ms")
     return grant["token"], sent + grant["valid_ms"] / 1000

@@ -13,11 +13,10 @@ from typing import NamedTuple
 
 from ._campaign import Campaign
 from ._options import Options
-from ._server import LockError, normal_url
+from ._server import LockError, parse_url
 
 
 class _Hold(NamedTuple):
-    url: str
     campaign: Campaign
     owners: list[object]
 
@@ -27,8 +26,9 @@ _holds: ContextVar[tuple[_Hold, ...]] = ContextVar("leasewarden.holds", default=
 
 def refuse_nesting(options: Options, owner: object) -> None:
     """`owner` is the thread or the task that would wait. The code is "held", as at the end of a limited wait."""
-    for hold in _current():
-        if hold.campaign.stream == options.stream and hold.url == normal_url(options.url) and owner in hold.owners:
+    for campaign, owners in _current():
+        is_same = campaign.stream == options.stream and campaign.address.normal == parse_url(options.url).normal
+        if is_same and owner in owners:
             detail = f"this thread or task already holds the lock {options.stream!r}, which is not reentrant"
             raise LockError({"status": 409, "code": "held", "detail": f"{detail}. Take it only in the outer code"})
 
@@ -38,11 +38,11 @@ def is_nested() -> bool:
     return bool(_current())
 
 
-def note_hold(options: Options, campaign: Campaign) -> None:
+def note_hold(campaign: Campaign) -> None:
     owners: list[object] = [current_thread()]
     with suppress(KeyError, AttributeError, RuntimeError):  # no event loop runs in this thread
         owners.append(sys.modules["asyncio"].current_task())
-    _holds.set((*_current(), _Hold(normal_url(options.url), campaign, owners)))
+    _holds.set((*_current(), _Hold(campaign, owners)))
 
 
 def _current() -> list[_Hold]:

@@ -7,7 +7,8 @@ from threading import Event, Thread
 
 from ._clock import monotonic
 from ._endings import is_failure
-from ._server import BRIEF, Json, LockError, Request
+from ._latch import Latch
+from ._server import BRIEF, Address, Json, LockError, Request
 
 DEADLINE = 2.0
 # The server lets a lag grow until it hears of a new one.
@@ -22,13 +23,13 @@ _log = logging.getLogger("leasewarden")
 class Reports:
     """The reports of one leadership. It has no `instance` during the wait and in a forked child, and sends nothing."""
 
-    def __init__(self, stream: str, url: str | None) -> None:
-        self._stream, self._url = stream, url
+    def __init__(self, stream: str, address: Address) -> None:
+        self._stream, self._address = stream, address
         self.instance: str | None = None
         self.failure: str | None = None
         self._outcome = "stopped"
         self._progress_at = 0.0
-        self._has_news, self._has_ended = Event(), Event()
+        self._has_news, self._has_ended = Event(), Latch()
         self._pause: float | None = None
         self._behind_since: float | None = None
         self._problem: tuple[str, float] | None = None
@@ -89,7 +90,7 @@ class Reports:
         """Like `end`, but needs no other thread, because it blocks only briefly. Call `end` if this returns false."""
         with suppress(*_ERRORS), closing(self._request("outcome", self._last_report())) as request:
             if request.send_on_kept_connection():
-                request.reply_by(monotonic() + BRIEF)
+                request.reply_within(BRIEF)
                 request.read()
                 return True
         return False
@@ -144,4 +145,4 @@ class Reports:
 
     def _request(self, action: str, body: Json) -> Request:
         headers = {"Leasewarden-Skipped": str(self._skipped)} if self._skipped else {}
-        return Request(self._url, self._stream, action, {"instance": self.instance, **body}, headers)
+        return Request(self._address, self._stream, action, {"instance": self.instance, **body}, headers)

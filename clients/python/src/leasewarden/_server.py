@@ -5,9 +5,10 @@ import os
 import re
 import socket
 from contextlib import closing, suppress
+from functools import lru_cache
 from http.client import HTTPConnection, HTTPException, HTTPResponse, HTTPSConnection
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 from urllib.parse import quote
 
 from ._clock import monotonic
@@ -34,39 +35,46 @@ class LockError(Exception):
         return type(self), ({"detail": str(self), "code": self.code, "status": self.status},)
 
 
-def parse_url(url: str | None) -> re.Match[str]:
+class Address(NamedTuple):
+    url: str
+    kind: type[HTTPConnection]
+    host_and_port: str
+    path: str
+    # The same string for the usual spellings of one server's address.
+    normal: str
+
+
+def parse_url(url: str | None) -> Address:
     if url is None:
         url = os.environ.get("LEASEWARDEN_URL") or "http://127.0.0.1:7070"
     if not isinstance(url, str):
         raise TypeError(f"url must be a string, but is of type {type(url).__name__}")
+    return _parse(url)
+
+
+@lru_cache
+def _parse(url: str) -> Address:
     parts = _URL.fullmatch(url.strip())
     if not parts or int(parts[3] or 0) > 65535:
         raise ValueError("the server's address (LEASEWARDEN_URL) must look like http://127.0.0.1:7070")
-    return parts
-
-
-def normal_url(url: str | None) -> str:
-    """The same string for the usual spellings of one server's address."""
-    scheme, host, port, path = parse_url(url).groups("")
-    host = "127.0.0.1" if host.lower() == "localhost" else host.lower()
-    default_port = 443 if scheme.lower() == "https" else 80
-    return f"{host}:{port or default_port}{path.rstrip('/')}"
+    scheme, host, port, path = parts.groups("")
+    kind = HTTPSConnection if scheme.lower() == "https" else HTTPConnection
+    port, path = port or str(kind.default_port), path.rstrip("/")
+    normal_host = "127.0.0.1" if host.lower() == "localhost" else host.lower()
+    return Address(parts[0], kind, f"{host}:{port}", path, f"{normal_host}:{port}{path}")
 
 
 class Request:
     """One request to `leasewarden serve`, with the bearer token as it is now. `read` or `close` ends it."""
 
     def __init__(
-        self, url: str | None, stream: str, action: str, body: Json, headers: dict[str, str] | None = None
+        self, address: Address, stream: str, action: str, body: Json, headers: dict[str, str] | None = None
     ) -> None:
-        parts = parse_url(url)
-        self.url = parts[0]
-        scheme, host, port, path = parts.groups("")
-        self._kind = HTTPSConnection if scheme.lower() == "https" else HTTPConnection
-        self._address = f"{host}:{port or self._kind.default_port}"
-        self._path = f"{path.rstrip('/')}/v1/streams/{quote(stream, safe='')}/{action}"
+        self._address = address
+        self.url = address.url
+        self._path = f"{address.path}/v1/streams/{quote(stream, safe='')}/{action}"
         self._body = json.dumps(body).encode()
-        self._headers = {"Content-Type": "application/json"} | (headers or {})
+        self._headers = {"Content-Type": "application/json", **(headers or {})}
         if file := os.environ.get("LEASEWARDEN_TOKEN_FILE"):
             # Editors on Windows begin a file with a byte order mark.
             token = Path(file).read_text(encoding="utf-8-sig", errors="replace").strip()
@@ -94,7 +102,7 @@ class Request:
         """Waits for the reply, and returns the part that has arrived. With TLS, that is not plain text."""
         with suppress(OSError):
             if self.socket:
-                self.socket.settimeout(limit)
+                self.set_limit(limit)
                 return socket.socket.recv(self.socket, 4096, socket.MSG_PEEK)
         return b""
 
@@ -103,20 +111,20 @@ class Request:
         deadline = monotonic() + limit
         if self.send_on_kept_connection():
             try:
-                return self.reply_by(deadline)
+                return self.reply_within(limit)
             except (OSError, HTTPException, LockError) as error:
                 if not _is_stale(error):
                     raise
             self.close()
             self._pool.clear()
-        connection = self._kind(self._address, timeout=max(deadline - monotonic(), 0.001))
+        connection = self._address.kind(self._address.host_and_port, timeout=max(deadline - monotonic(), 0.001))
         connection.connect()
         self._send(connection, deadline - monotonic())
-        return self.reply_by(deadline)
+        return self.reply_within(deadline - monotonic())
 
-    def reply_by(self, deadline: float) -> HTTPResponse:
+    def reply_within(self, limit: float) -> HTTPResponse:
         assert self._connection
-        self.set_limit(deadline - monotonic())
+        self.set_limit(limit)
         reply = self._reply = self._connection.getresponse()
         if reply.status >= 300:
             raise LockError(self.parse(reply.read(), "status", "code", "detail", status=reply.status))
@@ -143,7 +151,8 @@ class Request:
 
     def set_limit(self, seconds: float) -> None:
         """For each later step on the connection."""
-        if self.socket:
+        # Setting it is a system call, at which other threads take their turn.
+        if self.socket and self.socket.gettimeout() != seconds:
             self.socket.settimeout(max(seconds, 0.001))
 
     def abort(self) -> None:

@@ -5,7 +5,7 @@ from collections.abc import Callable
 from threading import Event, Thread
 
 # A function is called after one to two times this many seconds.
-_DELAY = 0.01
+_DELAY = 0.05
 
 
 class _Batch:

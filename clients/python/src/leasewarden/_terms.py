@@ -7,7 +7,7 @@ from contextlib import suppress
 from http.client import HTTPException, HTTPResponse
 
 from ._clock import monotonic
-from ._server import BRIEF, Json, LockError, Request
+from ._server import BRIEF, Address, Json, LockError, Request
 
 # The server sends a line at least every 5 s. After this time without one, a standby connects again.
 SILENCE = 15
@@ -20,13 +20,13 @@ _log = logging.getLogger("leasewarden")
 class Terms:
     """Yields each line that grants the lock, and the end of its validity. Ends only with an error."""
 
-    def __init__(self, url: str | None, stream: str, body: Json, kind: str | None, *, has_session: bool) -> None:
+    def __init__(self, address: Address, stream: str, body: Json, kind: str | None, *, has_session: bool) -> None:
         headers = {"Leasewarden-Reports": "outcome"} | ({"Leasewarden-Kind": kind} if kind else {})
         # The name with which to give up, as long as the server may grant the lock.
         self.session = os.urandom(16).hex() if has_session else None
         if self.session:
             headers["Leasewarden-Session"] = self.session
-        self.request = Request(url, stream, "lead", body, headers)
+        self.request = Request(address, stream, "lead", body, headers)
         self._stream = stream
         self._reply: HTTPResponse | None = None
         self._lines: Iterator[tuple[Json, float]] | None = None

@@ -27,10 +27,11 @@ from contextlib import (
 from functools import cached_property
 from threading import get_ident
 
-from ._campaign import NO_CLEAR, QUIET_WAIT, SIGNAL_CHECK, Campaign
+from ._campaign import QUIET_WAIT, Campaign
 from ._clock import monotonic
 from ._endings import disguised
 from ._jobs import Jobs, is_left_behind
+from ._latch import NO_CLEAR, SIGNAL_CHECK
 from ._leadership import BaseLeadership
 from ._lock_objects import AsyncLock
 from ._nesting import is_nested, note_hold, refuse_nesting
@@ -249,7 +250,7 @@ async def _lead(
         campaign.go_on(0)
         wake_for_signals()
         await decided.wait()
-        note_hold(options, campaign)
+        note_hold(campaign)
         try:
             yield Leadership(campaign, stopping, lost)
         finally:
