@@ -10,7 +10,7 @@ use std::{
 use tokio::{
     select,
     sync::{Mutex as AsyncMutex, Notify, OwnedMutexGuard},
-    time::{Instant, sleep, timeout},
+    time::{Instant, sleep, sleep_until, timeout},
 };
 use tokio_util::sync::CancellationToken;
 
@@ -44,6 +44,8 @@ struct Streak {
     wins: u32,
     /// Cancelled when the previous winner has released the lock. `None` once the next caller has seen the release.
     released: Option<CancellationToken>,
+    /// A caller with a short wait cuts the head start short. The next ones then give the rest of it.
+    yields_until: Option<Instant>,
 }
 
 #[derive(Default)]
@@ -96,7 +98,8 @@ impl Waiter {
             began,
             wins,
             released: Some(released),
-        }) = &**front
+            yields_until,
+        }) = &mut **front
         else {
             **front = None;
             if has_asked {
@@ -117,7 +120,7 @@ impl Waiter {
                 &self.stream,
                 "this process has won several times in a row, so other replicas get a head start",
             );
-            sleep(head_start).await;
+            sleep_until(*yields_until.get_or_insert(Instant::now() + head_start)).await;
             **front = None;
         } else if let Some(streak) = &mut **front {
             streak.released.take_if(|released| released.is_cancelled());
@@ -136,6 +139,7 @@ impl Waiter {
                 began: Instant::now(),
                 wins: 0,
                 released: None,
+                yields_until: None,
             });
             streak.wins += 1;
             streak.released = Some(released.clone());
@@ -250,17 +254,18 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn one_caller_in_a_loop_yields_only_if_standbys_would_never_find_the_lock_free() {
-        for (release_delay, gap, head_start) in [
-            (Some(secs(0.1)), 0.001, 0.2),
-            (Some(secs(1.0)), 0.001, 1.1),
-            (Some(secs(1.0)), 0.05, 0.0),
-            (None, 0.001, 0.0),
+        for (release_delay, gap, wait, head_start) in [
+            (Some(secs(0.1)), 0.001, 60.0, 0.2),
+            (Some(secs(1.0)), 0.001, 60.0, 1.1),
+            (Some(secs(1.0)), 0.001, 0.5, 0.5),
+            (Some(secs(1.0)), 0.05, 60.0, 0.0),
+            (None, 0.001, 60.0, 0.0),
         ] {
             let (queues, stream) = (Arc::default(), StreamName::new("a").unwrap());
             let began = Instant::now();
             for _ in 0..15 {
                 let mut waiter = Waiter::new(&queues, &stream, release_delay);
-                waiter.wait(false, sleep(secs(1.0))).await;
+                let _ = timeout(secs(wait), waiter.wait(false, sleep(secs(1.0)))).await;
                 let released = CancellationToken::new();
                 waiter.won(&released);
                 sleep(secs(1.0 - gap)).await;
