@@ -65,8 +65,9 @@ final class Server {
                 : !(error instanceof HttpTimeoutException || error instanceof ConnectException);
         if (isStale && http.get() == used) {
             var fresh = newClient();
-            // Open replies go on after this.
-            (http.compareAndSet(used, fresh) ? used : fresh).shutdown();
+            var unused = http.compareAndSet(used, fresh) ? used : fresh;
+            // Another thread may be about to send a request with it. Open replies go on after the shutdown.
+            new DelayedThread(Duration.ofSeconds(2), unused::shutdown);
         }
         return isStale;
     }
