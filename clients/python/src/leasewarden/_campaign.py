@@ -94,7 +94,7 @@ class Campaign:
                 self._begin(line, until)
                 # With a very short TTL, the first renewal cannot wait.
                 if self.remaining() > 1:
-                    return call_soon(self._start_threads)
+                    return call_soon(self._start_threads_late)
         self._start_threads()
 
     def _start_threads(self) -> None:
@@ -102,6 +102,12 @@ class Campaign:
             Thread(target=self._run, name="leasewarden", daemon=True).start()
             if self._shutdown:
                 Thread(target=self._relay_shutdown, name="leasewarden-shutdown", daemon=True).start()
+
+    def _start_threads_late(self) -> None:
+        try:
+            self._start_threads()
+        except RuntimeError as error:  # the system allows no more threads
+            self._lose(error)
 
     def token(self) -> int:
         """Returns the fencing token, or raises why there is none. Wait for `decided` first."""
@@ -291,7 +297,12 @@ class Campaign:
 
     def _lead(self, terms: Terms) -> None:
         if not self.reports.instance:
-            line, until = self._first_valid(terms)
+            try:
+                line, until = self._first_valid(terms)
+            except TimeoutError:
+                if terms.session:
+                    self.reports.give_up(terms.session)
+                raise
             if line["event"] == "stopping":
                 if self.time_left():
                     return
@@ -307,8 +318,6 @@ class Campaign:
         give_up = monotonic() + SILENCE
         while monotonic() >= until:
             if monotonic() >= give_up:
-                if terms.session:
-                    self.reports.give_up(terms.session)
                 raise TimeoutError("the server's grants arrive too late")
             line, until = terms.next(SILENCE)
         return line, until
@@ -337,10 +346,13 @@ class Campaign:
                 if line["event"] == "stopping":
                     self._set(self.stopping)
         except Exception as error:
-            is_released = self.lost.is_set()
-            self._set(self.lost, self.stopping)
-            if not is_released:
-                _log.warning("no longer leading %r: %r", self.stream, error)
+            self._lose(error)
+
+    def _lose(self, error: Exception) -> None:
+        is_released = self.lost.is_set()
+        self._set(self.lost, self.stopping)
+        if not is_released:
+            _log.warning("no longer leading %r: %r", self.stream, error)
 
 
 _open: set[Campaign] = set()

@@ -23,12 +23,9 @@ class Pool:
         self._idle: list[tuple[HTTPConnection, float]] = []
 
     def take(self) -> HTTPConnection | None:
+        self._close_older_than(_LONGEST_IDLE)
         with suppress(IndexError):
-            while True:
-                connection, since = self._idle.pop()
-                if monotonic() - since < _LONGEST_IDLE:
-                    return connection
-                connection.close()
+            return None if _forks else self._idle.pop()[0]
         return None
 
     def keep(self, connection: HTTPConnection) -> None:
@@ -39,12 +36,18 @@ class Pool:
             connection.close()
 
     def clear(self) -> None:
-        while connection := self.take():
-            connection.close()
+        self._close_older_than(0)
+
+    def _close_older_than(self, seconds: float) -> None:
+        with suppress(IndexError):
+            while monotonic() - self._idle[0][1] >= seconds:
+                self._idle.pop(0)[0].close()
 
 
 # By process too, because uWSGI forks without telling Python.
 _pools: dict[tuple[int, str], Pool] = {}
+# One entry for each fork that is under way. Other threads may run between the fork and its hooks.
+_forks: list[None] = []
 
 
 def pool_of(url: str) -> Pool:
@@ -61,3 +64,4 @@ def _close_all() -> None:
 
 if hasattr(os, "register_at_fork"):
     os.register_at_fork(after_in_parent=_close_all, after_in_child=_close_all)
+    os.register_at_fork(before=lambda: _forks.append(None), after_in_parent=_forks.pop, after_in_child=_forks.clear)

@@ -44,8 +44,9 @@ class Terms:
             self.request.set_limit(limit)
         try:
             return next(self._lines)
-        except Exception:
-            self.session = None
+        except Exception as error:
+            if not isinstance(error, TimeoutError):
+                self.session = None
             raise
 
     def keep_connection(self) -> None:

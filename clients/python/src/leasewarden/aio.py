@@ -234,7 +234,8 @@ async def _lead(
 
     def notify() -> None:
         with suppress(RuntimeError):  # the loop is closed
-            copy_events() if get_ident() == thread else loop.call_soon_threadsafe(copy_events)
+            is_awake = get_ident() == thread and asyncio.current_task(loop)
+            copy_events() if is_awake else loop.call_soon_threadsafe(copy_events)
 
     def wake_for_signals() -> None:
         if not campaign.lost.is_set():
