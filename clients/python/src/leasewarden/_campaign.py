@@ -225,7 +225,7 @@ class Campaign:
         thread.join(patience)
 
     def _disconnect(self, unread: Terms | None) -> None:
-        self._closed.set()
+        self._set(self._closed, self.lost, self.stopping)
         if self._terms:
             self._terms.request.abort()
         if unread:

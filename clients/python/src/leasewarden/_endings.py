@@ -5,7 +5,9 @@ To derive from `BaseException` alone makes an error neither of the two: PyO3 rai
 
 import signal
 import sys
+from contextlib import suppress
 from traceback import walk_tb
+from typing import Any
 
 # A handler of SIGINT or SIGTERM passes these to `sys.exit`.
 _SIGNAL_CODES = (130, 143)
@@ -15,6 +17,13 @@ _INTERRUPTS = {"SystemExit", "KeyboardInterrupt", "GeneratorExit", "GreenletExit
 
 class Cancelled(Exception):
     """`shutdown` was set before this process could lead."""
+
+
+class ignoring(suppress):
+    """Like `suppress`, for the caller's thread. There, a signal handler may raise a `TimeoutError` of the program."""
+
+    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, traceback: Any) -> bool:
+        return error is not None and super().__exit__(kind, error, traceback) and not _is_from_signal_handler(error)
 
 
 def is_failure(error: BaseException, *, is_valid: bool) -> bool:

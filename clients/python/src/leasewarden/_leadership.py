@@ -203,7 +203,12 @@ def _lead(options: Options, shutdown: Event | None, *, logs_wait: bool = False) 
     else:
         campaign.end(None)
     finally:
-        campaign.close()
+        try:
+            campaign.close()
+        except BaseException:
+            # A signal handler can raise anywhere, and the lock would then stay held for good.
+            campaign.close(0)
+            raise
 
 
 def _check_plain(work: Callable[[Leadership], object]) -> None:

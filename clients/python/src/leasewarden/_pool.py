@@ -5,53 +5,57 @@ The end of a connection releases its lock, so no other process may have a copy o
 
 import atexit
 import os
+import socket
+from collections import deque
 from contextlib import suppress
 from http.client import HTTPConnection
 
 from ._clock import monotonic
 
-# The server closes a connection after 10 idle seconds.
-_LONGEST_IDLE = 5
+# The server closes a connection after 10 idle seconds. Busy ones expire too, because we never learn of a fork in C.
+_LIFE = 5
 # A burst of callers must not use up the program's files for good.
 _MOST_IDLE = 128
 
 
 class Pool:
-    """The idle connections to one server. Threads share it without a lock, because each step on the list is atomic."""
+    """The idle connections to one server. Threads share it without a lock, because each step on a deque is atomic."""
 
     def __init__(self) -> None:
-        self._idle: list[tuple[HTTPConnection, float]] = []
+        self._idle: deque[tuple[HTTPConnection, float]] = deque()
 
-    def take(self) -> HTTPConnection | None:
-        self._close_older_than(_LONGEST_IDLE)
+    def take(self) -> tuple[HTTPConnection, float] | None:
+        """Returns a connection, and when it was opened."""
         with suppress(IndexError):
-            return None if _forks else self._idle.pop()[0]
+            while not _forks:
+                # In turn, so that no expired connection stays behind the others.
+                connection, opened = self._idle.popleft()
+                if monotonic() - opened < _LIFE:
+                    return connection, opened
+                connection.close()
         return None
 
-    def keep(self, connection: HTTPConnection) -> None:
+    def keep(self, connection: HTTPConnection, opened: float) -> None:
         # After a fork, the child has a copy of each connection that was in use.
         if connection.sock and len(self._idle) < _MOST_IDLE and self in _pools.copy().values():
-            self._idle.append((connection, monotonic()))
+            self._idle.append((connection, opened))
         else:
             connection.close()
 
     def clear(self) -> None:
-        self._close_older_than(0)
-
-    def _close_older_than(self, seconds: float) -> None:
         with suppress(IndexError):
-            while monotonic() - self._idle[0][1] >= seconds:
-                self._idle.pop(0)[0].close()
+            while True:
+                self._idle.pop()[0].close()
 
 
-# By process too, because uWSGI forks without telling Python.
-_pools: dict[tuple[int, str], Pool] = {}
+# By process and class of socket too, because uWSGI forks without telling Python, and gevent may patch it late.
+_pools: dict[tuple[int, type, str], Pool] = {}
 # One entry for each fork that is under way. Other threads may run between the fork and its hooks.
 _forks: list[None] = []
 
 
 def pool_of(url: str) -> Pool:
-    key = os.getpid(), url
+    key = os.getpid(), socket.socket, url
     return _pools.get(key) or _pools.setdefault(key, Pool())
 
 

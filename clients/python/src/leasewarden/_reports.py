@@ -6,7 +6,7 @@ from http.client import HTTPException
 from threading import Event, Thread
 
 from ._clock import monotonic
-from ._endings import is_failure
+from ._endings import ignoring, is_failure
 from ._latch import Latch
 from ._server import BRIEF, Address, Json, LockError, Request
 
@@ -88,7 +88,7 @@ class Reports:
 
     def end_at_once(self) -> bool:
         """Like `end`, but needs no other thread, because it blocks only briefly. Call `end` if this returns false."""
-        with suppress(*_ERRORS), closing(self._request("outcome", self._last_report())) as request:
+        with ignoring(*_ERRORS), closing(self._request("outcome", self._last_report())) as request:
             if request.send_on_kept_connection():
                 request.reply_within(BRIEF)
                 request.read()

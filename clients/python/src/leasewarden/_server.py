@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 from urllib.parse import quote
 
 from ._clock import monotonic
+from ._endings import ignoring
 from ._pool import pool_of
 
 Json = dict[str, Any]
@@ -87,20 +88,21 @@ class Request:
         self._is_aborted = False
         # The connection forgets its socket if the server will close it after this reply.
         self.socket: socket.socket | None = None
-        self.sent_at = 0.0
+        self.sent_at = self._opened = 0.0
 
     def send_on_kept_connection(self) -> bool:
         """Sends the request, unless that would have to wait for a new connection."""
         if not self._connection and (kept := self._pool.take()):
-            try:
-                self._send(kept, BRIEF)
-            except OSError:
-                self.close()
+            with ignoring(OSError):
+                connection, self._opened = kept
+                self._send(connection, BRIEF)
+                return True
+            self.close()
         return self._connection is not None
 
     def peek(self, limit: float) -> bytes:
         """Waits for the reply, and returns the part that has arrived. With TLS, that is not plain text."""
-        with suppress(OSError):
+        with ignoring(OSError):
             if self.socket:
                 self.set_limit(limit)
                 return socket.socket.recv(self.socket, 4096, socket.MSG_PEEK)
@@ -118,6 +120,7 @@ class Request:
             self.close()
             self._pool.clear()
         connection = self._address.kind(self._address.host_and_port, timeout=max(deadline - monotonic(), 0.001))
+        self._opened = monotonic()
         connection.connect()
         self._send(connection, deadline - monotonic())
         return self.reply_within(deadline - monotonic())
@@ -135,7 +138,7 @@ class Request:
         assert self._reply and self._connection
         text = self._reply.read()
         connection, self._connection, self.socket = self._connection, None, None
-        self._pool.keep(connection)
+        self._pool.keep(connection, self._opened)
         return text
 
     def call(self, limit: float) -> bytes:

@@ -3,10 +3,10 @@
 import logging
 import os
 from collections.abc import Iterator
-from contextlib import suppress
 from http.client import HTTPException, HTTPResponse
 
 from ._clock import monotonic
+from ._endings import ignoring
 from ._server import BRIEF, Address, Json, LockError, Request
 
 # The server sends a line at least every 5 s. After this time without one, a standby connects again.
@@ -44,14 +44,14 @@ class Terms:
             self.request.set_limit(limit)
         try:
             return next(self._lines)
-        except Exception as error:
+        except (OSError, HTTPException, LockError) as error:
             if not isinstance(error, TimeoutError):
                 self.session = None
             raise
 
     def keep_connection(self) -> None:
         """The outcome of a session ends its reply. If another line comes instead, the connection is not kept."""
-        with suppress(OSError, HTTPException):
+        with ignoring(OSError, HTTPException):
             self.request.set_limit(BRIEF)
             if self._reply and not self._reply.readline():
                 self.request.read()
