@@ -145,6 +145,7 @@ impl App {
         let mut drain_guard = Some(self.shutdown.track(options.kind));
         let leadership = match self.compete(stream, options, &client).await {
             Ok(leadership) => leadership,
+            Err(_) if client.done.is_cancelled() => return,
             Err(problem) => {
                 client.lines.send_replace(Line::Ended(problem));
                 return;

@@ -21,9 +21,7 @@ impl Server {
     async fn end(&self, mut reply: Reply, instance: &Value, outcome: &str) {
         let body = json!({"instance": instance, "outcome": outcome});
         assert!(self.post("outcome", body).await.0.next().await.is_none());
-        while let Some(line) = reply.0.next().await {
-            assert!(String::from_utf8_lossy(&line.unwrap()).contains("ended"));
-        }
+        assert!(reply.0.next().await.is_none());
     }
 }
 
