@@ -151,6 +151,17 @@ async fn a_child_of_python_shares_no_connection_and_keeps_no_lock() {
 }
 
 #[tokio::test]
+async fn python_passes_on_the_timeout_that_a_signal_handler_raises() {
+    let server = Server::on(Store::file());
+    let _sidecar = server.start().await;
+    let mut holder = server.lead().await;
+    holder.next_with("token").await;
+    let mut program = start(PROGRAMS[0], &server.url);
+    ask(&mut program, "pairs 1", "paired").await;
+    ask(&mut program, "time-out", "timed out").await;
+}
+
+#[tokio::test]
 async fn a_client_that_gives_up_says_so_before_it_closes() {
     for kept in PROGRAMS {
         let server = Scripted::with_reports().await;

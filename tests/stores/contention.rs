@@ -71,3 +71,25 @@ async fn on_kubernetes_a_queue_that_never_ends_does_not_starve_a_process_that_lo
         () = within("its turn", turn(&far)) => {}
     }
 }
+
+#[tokio::test]
+async fn one_caller_in_a_loop_starves_no_other_process_in_mongodb_or_a_file() {
+    let mongo = Mongo::start_with(&[]).await;
+    let url = format!("mongodb://127.0.0.1:{}/shop", mongo.members[0].port);
+    join_all([Store::at(&url, ()), Store::file()].map(async |store| {
+        let [busy, other] = [store.locks(), store.locks()].map(LeaderElector::new);
+        let mut leadership = busy.lead("orders").await.unwrap();
+        let in_a_loop = async {
+            loop {
+                sleep(Duration::from_millis(500)).await;
+                leadership.release().await;
+                leadership = busy.lead("orders").await.unwrap();
+            }
+        };
+        tokio::select! {
+            () = in_a_loop => unreachable!(),
+            () = within("its turn", turn(&other)) => {}
+        }
+    }))
+    .await;
+}

@@ -3,6 +3,7 @@
 import asyncio
 import ctypes
 import os
+import signal
 import sys
 from contextlib import suppress
 from threading import Event, Timer
@@ -56,12 +57,28 @@ def fork(is_from_c: bool) -> None:
         os._exit(0)
 
 
+def time_out() -> None:
+    """The signal arrives while this thread itself waits for the reply."""
+
+    def handle(*_: object) -> None:
+        raise TimeoutError
+
+    signal.signal(signal.SIGALRM, handle)
+    with suppress(TimeoutError):
+        signal.setitimer(signal.ITIMER_REAL, 0.02)
+        with lock("orders", TTL):
+            raise AssertionError
+    print("timed out")
+
+
 folder = os.getcwd()
 for line in sys.stdin:
     command, _, number = line.strip().partition(" ")
     count = int(number or 1)
     if command.startswith("fork"):
         fork(command == "fork-in-c")
+    elif command == "time-out":
+        time_out()
     elif command == "pairs":
         take_pairs("pairs", count)
         print("paired")
