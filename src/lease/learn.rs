@@ -36,6 +36,8 @@ impl LeaseLockService {
         let lease = Arc::<str>::from(lease);
         let twin = self.naming.twin(name.as_str()).map(|twin| Twin::new(twin, name));
         let known = self.recent.take(&lease, self.clock.now());
+        // In an overload, the read paces the streams that have just lost their locks. Without it, they can cause a second collapse.
+        let known = known.filter(|_| !self.api.admission.is_overloaded());
         let stream = Arc::new(StreamState::new(
             Arc::clone(&lease),
             Arc::clone(&self.process),
