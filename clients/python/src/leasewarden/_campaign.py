@@ -84,7 +84,7 @@ class Campaign:
         if self._kind != "lock":
             return None
         request = self._new_terms().request
-        return request.socket if request.send_on_kept_connection() else None
+        return request.socket if request.send_at_once() else None
 
     def go_on(self, patience: float) -> None:
         """Takes a grant that arrives within `patience`, and leaves all else to a thread."""
@@ -211,7 +211,7 @@ class Campaign:
                     self.reports.end()
                 elif self._terms and (session := self._terms.session):
                     self.reports.give_up(session)
-                # A short lock that has found no second connection would otherwise never have one.
+                # With a remote server, a short lock that has found no second connection would otherwise never have one.
                 if unread and self._until:
                     unread.keep_connection()
             finally:

@@ -8,23 +8,22 @@ import os
 import socket
 from collections import deque
 from contextlib import suppress
-from http.client import HTTPConnection
 
 from ._clock import monotonic
 
 # The server closes a connection after 10 idle seconds. Busy ones expire too, because we never learn of a fork in C.
 _LIFE = 5
 # A burst of callers must not use up the program's files for good.
-_MOST_IDLE = 128
+_MOST_IDLE = 256
 
 
 class Pool:
     """The idle connections to one server. Threads share it without a lock, because each step on a deque is atomic."""
 
     def __init__(self) -> None:
-        self._idle: deque[tuple[HTTPConnection, float]] = deque()
+        self._idle: deque[tuple[socket.socket, float]] = deque()
 
-    def take(self) -> tuple[HTTPConnection, float] | None:
+    def take(self) -> tuple[socket.socket, float] | None:
         """Returns a connection, and when it was opened."""
         with suppress(IndexError):
             while not _forks:
@@ -35,9 +34,9 @@ class Pool:
                 connection.close()
         return None
 
-    def keep(self, connection: HTTPConnection, opened: float) -> None:
+    def keep(self, connection: socket.socket, opened: float) -> None:
         # After a fork, the child has a copy of each connection that was in use.
-        if connection.sock and len(self._idle) < _MOST_IDLE and self in _pools.copy().values():
+        if len(self._idle) < _MOST_IDLE and self in _pools.copy().values():
             self._idle.append((connection, opened))
         else:
             connection.close()

@@ -89,7 +89,7 @@ class Reports:
     def end_at_once(self) -> bool:
         """Like `end`, but needs no other thread, because it blocks only briefly. Call `end` if this returns false."""
         with ignoring(*_ERRORS), closing(self._request("outcome", self._last_report())) as request:
-            if request.send_on_kept_connection():
+            if request.send_at_once():
                 request.reply_within(BRIEF)
                 request.read()
                 return True
@@ -144,5 +144,5 @@ class Reports:
         return True
 
     def _request(self, action: str, body: Json) -> Request:
-        headers = {"Leasewarden-Skipped": str(self._skipped)} if self._skipped else {}
-        return Request(self._address, self._stream, action, {"instance": self.instance, **body}, headers)
+        headers = [f"Leasewarden-Skipped: {self._skipped}"] if self._skipped else []
+        return Request(self._address, self._stream, action, {"instance": self.instance, **body}, *headers)

@@ -39,7 +39,7 @@ class LockError(Exception):
 class Address(NamedTuple):
     url: str
     kind: type[HTTPConnection]
-    host_and_port: str
+    host: str
     path: str
     # The same string for the usual spellings of one server's address.
     normal: str
@@ -60,45 +60,43 @@ def _parse(url: str) -> Address:
         raise ValueError("the server's address (LEASEWARDEN_URL) must look like http://127.0.0.1:7070")
     scheme, host, port, path = parts.groups("")
     kind = HTTPSConnection if scheme.lower() == "https" else HTTPConnection
-    port, path = port or str(kind.default_port), path.rstrip("/")
+    path = path.rstrip("/")
     normal_host = "127.0.0.1" if host.lower() == "localhost" else host.lower()
-    return Address(parts[0], kind, f"{host}:{port}", path, f"{normal_host}:{port}{path}")
+    normal = f"{normal_host}:{port or kind.default_port}{path}"
+    return Address(parts[0], kind, f"{host}:{port}" if port else host, path, normal)
 
 
 class Request:
     """One request to `leasewarden serve`, with the bearer token as it is now. `read` or `close` ends it."""
 
-    def __init__(
-        self, address: Address, stream: str, action: str, body: Json, headers: dict[str, str] | None = None
-    ) -> None:
-        self._address = address
-        self.url = address.url
-        self._path = f"{address.path}/v1/streams/{quote(stream, safe='')}/{action}"
-        self._body = json.dumps(body).encode()
-        self._headers = {"Content-Type": "application/json", **(headers or {})}
+    def __init__(self, address: Address, stream: str, action: str, body: Json, *headers: str) -> None:
+        self._address, self.url = address, address.url
         if file := os.environ.get("LEASEWARDEN_TOKEN_FILE"):
             # Editors on Windows begin a file with a byte order mark.
             token = Path(file).read_text(encoding="utf-8-sig", errors="replace").strip()
             if not re.fullmatch("[ -~]+", token):
                 raise ValueError(f"the token file {file} must have one line of ASCII text")
-            self._headers["Authorization"] = f"Bearer {token}"
+            headers += (f"Authorization: Bearer {token}",)
+        # `HTTPConnection.request` would take a quarter of a lock's time, and send two packets. All parts are ASCII.
+        text = json.dumps(body)
+        first = f"POST {address.path}/v1/streams/{quote(stream, safe='')}/{action} HTTP/1.1", f"Host: {address.host}"
+        last = "Content-Type: application/json", f"Content-Length: {len(text)}", "", text
+        self._bytes = "\r\n".join(first + headers + last).encode()
         self._pool = pool_of(self.url)
-        self._connection: HTTPConnection | None = None
         self._reply: HTTPResponse | None = None
-        self._is_aborted = False
-        # The connection forgets its socket if the server will close it after this reply.
+        self._is_aborted = self._is_reused = False
         self.socket: socket.socket | None = None
         self.sent_at = self._opened = 0.0
 
-    def send_on_kept_connection(self) -> bool:
-        """Sends the request, unless that would have to wait for a new connection."""
-        if not self._connection and (kept := self._pool.take()):
+    def send_at_once(self) -> bool:
+        """Sends the request, unless a new connection could take a while. One to this machine does not."""
+        is_near = self._address.kind is HTTPConnection and self._address.normal.startswith("127.0.0.1:")
+        if not self._send_on_kept_connection() and is_near:
             with ignoring(OSError):
-                connection, self._opened = kept
-                self._send(connection, BRIEF)
+                self._send_on_new_connection(BRIEF)
                 return True
             self.close()
-        return self._connection is not None
+        return self.socket is not None
 
     def peek(self, limit: float) -> bytes:
         """Waits for the reply, and returns the part that has arrived. With TLS, that is not plain text."""
@@ -111,34 +109,33 @@ class Request:
     def reply(self, limit: float) -> HTTPResponse:
         """Sends the request if that is still to do, and waits for the head of its reply."""
         deadline = monotonic() + limit
-        if self.send_on_kept_connection():
+        if self.socket or self._send_on_kept_connection():
             try:
                 return self.reply_within(limit)
             except (OSError, HTTPException, LockError) as error:
-                if not _is_stale(error):
+                if not (self._is_reused and _is_stale(error)):
                     raise
             self.close()
             self._pool.clear()
-        connection = self._address.kind(self._address.host_and_port, timeout=max(deadline - monotonic(), 0.001))
-        self._opened = monotonic()
-        connection.connect()
-        self._send(connection, deadline - monotonic())
+        self._send_on_new_connection(max(deadline - monotonic(), 0.001))
         return self.reply_within(deadline - monotonic())
 
     def reply_within(self, limit: float) -> HTTPResponse:
-        assert self._connection
+        assert self.socket
         self.set_limit(limit)
-        reply = self._reply = self._connection.getresponse()
+        reply = self._reply = HTTPResponse(self.socket)
+        reply.begin()
         if reply.status >= 300:
             raise LockError(self.parse(reply.read(), "status", "code", "detail", status=reply.status))
         return reply
 
     def read(self) -> bytes:
         """Reads the rest of the reply, and keeps the connection for another request."""
-        assert self._reply and self._connection
+        assert self._reply and self.socket
         text = self._reply.read()
-        connection, self._connection, self.socket = self._connection, None, None
-        self._pool.keep(connection, self._opened)
+        if not self._reply.will_close:
+            connection, self.socket = self.socket, None
+            self._pool.keep(connection, self._opened)
         return text
 
     def call(self, limit: float) -> bytes:
@@ -167,17 +164,32 @@ class Request:
                 socket.socket.shutdown(connection, socket.SHUT_RDWR)
 
     def close(self) -> None:
-        for part in self._reply, self._connection:
+        for part in self._reply, self.socket:
             if part:
                 part.close()
-        self._reply = self._connection = self.socket = None
+        self._reply = self.socket = None
 
-    def _send(self, connection: HTTPConnection, limit: float) -> None:
-        self._connection, self.socket, self.sent_at = connection, connection.sock, monotonic()
+    def _send_on_kept_connection(self) -> bool:
+        if kept := self._pool.take():
+            self._is_reused = True
+            with ignoring(OSError):
+                self._send(*kept)
+                return True
+            self.close()
+        return False
+
+    def _send_on_new_connection(self, limit: float) -> None:
+        self._is_reused = False
+        connection, opened = self._address.kind(self._address.host, timeout=limit), monotonic()
+        connection.connect()
+        self._send(connection.sock, opened)
+
+    def _send(self, connection: socket.socket, opened: float) -> None:
+        self.socket, self._opened, self.sent_at = connection, opened, monotonic()
         if self._is_aborted:
             raise ConnectionAbortedError
-        self.set_limit(limit)
-        connection.request("POST", self._path, self._body, self._headers)
+        self.set_limit(BRIEF)
+        connection.sendall(self._bytes)
 
     def parse(self, text: bytes, *fields: str, status: int = 200) -> Json:
         """Reads an object with these fields. Anything else comes from a gateway, or from a wrong port."""

@@ -21,12 +21,12 @@ class Terms:
     """Yields each line that grants the lock, and the end of its validity. Ends only with an error."""
 
     def __init__(self, address: Address, stream: str, body: Json, kind: str | None, *, has_session: bool) -> None:
-        headers = {"Leasewarden-Reports": "outcome"} | ({"Leasewarden-Kind": kind} if kind else {})
+        headers = ["Leasewarden-Reports: outcome", *([f"Leasewarden-Kind: {kind}"] if kind else [])]
         # The name with which to give up, as long as the server may grant the lock.
         self.session = os.urandom(16).hex() if has_session else None
         if self.session:
-            headers["Leasewarden-Session"] = self.session
-        self.request = Request(address, stream, "lead", body, headers)
+            headers.append(f"Leasewarden-Session: {self.session}")
+        self.request = Request(address, stream, "lead", body, *headers)
         self._stream = stream
         self._reply: HTTPResponse | None = None
         self._lines: Iterator[tuple[Json, float]] | None = None
