@@ -12,7 +12,7 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use leasewarden_harness::{Release, Store, eventually, http};
+use leasewarden_harness::{Release, Signal, Store, eventually, http};
 use tokio::{
     io::copy_bidirectional,
     net::{TcpListener, TcpStream},
@@ -135,19 +135,37 @@ async fn a_client_that_is_killed_in_a_lock_frees_it_and_has_failed() {
     }
 }
 
+/// Returns when the parent and its child have used the server side by side.
+async fn fork(parent: &mut Program, command: &str) {
+    ask(parent, "lock 5", "locked").await;
+    ask(parent, command, "forked").await;
+    assert_eq!(parent.line().await, "forked", "{}", parent.stderr());
+}
+
 #[tokio::test]
-async fn a_child_of_python_shares_no_connection_and_keeps_no_lock() {
-    for fork in ["fork", "fork-in-c"] {
+async fn a_child_of_python_or_of_uwsgi_keeps_no_lock_of_its_parent() {
+    for command in ["fork", "fork-in-c"] {
         let server = Server::new().await;
         let _sidecar = server.start().await;
         let mut parent = start(PROGRAMS[0], &server.url);
-        ask(&mut parent, "lock 5", "locked").await;
-        ask(&mut parent, fork, "forked").await;
-        assert_eq!(parent.line().await, "forked", "{}", parent.stderr());
+        if command == "fork-in-c" {
+            ask(&mut parent, "uwsgi", "master").await;
+        }
+        fork(&mut parent, command).await;
         ask(&mut parent, "hold", "holding").await;
-        parent.signal(leasewarden_harness::Signal::KILL);
+        parent.signal(Signal::KILL);
         has_crashed(&server).await;
     }
+}
+
+#[tokio::test]
+async fn a_child_that_python_knows_nothing_of_uses_its_own_connections() {
+    let server = Server::on(Store::file());
+    let _sidecar = server.start().await;
+    let (url, connections) = counting_proxy(&server).await;
+    let mut parent = start(PROGRAMS[0], &url);
+    fork(&mut parent, "fork-in-c").await;
+    assert!(connections.load(Relaxed) > 2, "{connections:?}");
 }
 
 #[tokio::test]

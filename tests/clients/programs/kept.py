@@ -7,6 +7,7 @@ import signal
 import sys
 from contextlib import suppress
 from threading import Event, Timer
+from types import ModuleType
 
 from leasewarden import Cancelled, acquire, aio, lock, release
 
@@ -50,7 +51,8 @@ def fork(is_from_c: bool) -> None:
     """Both use the server at the same time. The child then lives until the test closes the folder."""
     is_child = (ctypes.PyDLL(None).fork() if is_from_c else os.fork()) == 0
     take_pairs("child" if is_child else "parent", 50)
-    print("forked")
+    # One write, because both print at once.
+    print("forked\n", end="")
     if is_child:
         while os.path.exists(folder):
             Event().wait(0.1)
@@ -75,7 +77,12 @@ folder = os.getcwd()
 for line in sys.stdin:
     command, _, number = line.strip().partition(" ")
     count = int(number or 1)
-    if command.startswith("fork"):
+    if command == "uwsgi":
+        # Its master has this module, and forks in C.
+        sys.modules["uwsgi"] = ModuleType("uwsgi")
+        vars(sys.modules["uwsgi"])["worker_id"] = lambda: 0
+        print("master")
+    elif command.startswith("fork"):
         fork(command == "fork-in-c")
     elif command == "time-out":
         time_out()

@@ -6,6 +6,7 @@ The end of a connection releases its lock, so no other process may have a copy o
 import atexit
 import os
 import socket
+import sys
 from collections import deque
 from contextlib import suppress
 
@@ -36,7 +37,7 @@ class Pool:
 
     def keep(self, connection: socket.socket, opened: float) -> None:
         # After a fork, the child has a copy of each connection that was in use.
-        if len(self._idle) < _MOST_IDLE and self in _pools.copy().values():
+        if len(self._idle) < _MOST_IDLE and self in _pools.copy().values() and not _may_fork_in_secret():
             self._idle.append((connection, opened))
         else:
             connection.close()
@@ -47,10 +48,16 @@ class Pool:
                 self._idle.pop()[0].close()
 
 
-# By process and class of socket too, because uWSGI forks without telling Python, and gevent may patch it late.
+# By process and class of socket too, because C code may fork without telling Python, and gevent may patch it late.
 _pools: dict[tuple[int, type, str], Pool] = {}
 # One entry for each fork that is under way. Other threads may run between the fork and its hooks.
 _forks: list[None] = []
+
+
+def _may_fork_in_secret() -> bool:
+    """uWSGI forks its workers without telling Python. The process that does so is no worker yet."""
+    worker_id = getattr(sys.modules.get("uwsgi"), "worker_id", None)
+    return worker_id is not None and worker_id() == 0
 
 
 def pool_of(url: str) -> Pool:
