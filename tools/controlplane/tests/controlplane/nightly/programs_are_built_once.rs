@@ -45,7 +45,7 @@ impl Builds {
         std::fs::create_dir(&bin).unwrap();
         // Nothing else is in PATH, so that a conda of this machine is not found.
         let path = std::env::var_os("PATH").unwrap();
-        for name in "basename bash chmod flock ln mkdir mktemp rm sleep".split(' ') {
+        for name in "basename bash chmod cksum cut flock ln mkdir mktemp rm sleep".split(' ') {
             let mut files = std::env::split_paths(&path).map(|folder| folder.join(name));
             std::os::unix::fs::symlink(files.find(|file| file.exists()).unwrap(), bin.join(name)).unwrap();
         }
