@@ -15,7 +15,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    lock::StreamName,
+    lock::{FencingToken, StreamName},
     support::{mutex::lock, request_log::log_wait},
 };
 
@@ -27,6 +27,8 @@ const STREAK_TIME: Duration = Duration::from_secs(10);
 pub(super) const YIELD: Duration = Duration::from_millis(1100);
 /// If standbys notice a release late, a streak outlasts a gap of this length. Otherwise one caller in a loop would starve them too.
 const STREAK_GAP: Duration = Duration::from_millis(20);
+/// Replaces [`STREAK_TIME`] for such a caller. It can be short, because that caller yields only if a standby waits.
+const LOOP_TIME: Duration = Duration::from_secs(1);
 /// The time for a standby's acquisition, after it has noticed the release.
 const ACQUISITION: Duration = Duration::from_millis(100);
 
@@ -41,6 +43,7 @@ struct Queue {
 /// Consecutive wins of the lock by callers in this process.
 struct Streak {
     began: Instant,
+    first_token: Option<FencingToken>,
     wins: u32,
     /// Cancelled when the previous winner has released the lock. `None` once the next caller has seen the release.
     released: Option<CancellationToken>,
@@ -77,8 +80,14 @@ impl Waiter {
             .clone()
     }
 
-    /// Completes when this caller should ask the store. `changed` completes when the lock may be free.
-    pub(super) async fn wait(&mut self, has_asked: bool, changed: impl Future<Output = ()>) {
+    /// Completes when this caller should ask the store. `changed` completes when the lock may be free. `awaited` reads the
+    /// [`awaited_token`](crate::lock::Backend::awaited_token).
+    pub(super) async fn wait(
+        &mut self,
+        has_asked: bool,
+        changed: impl Future<Output = ()>,
+        awaited: impl Future<Output = Option<FencingToken>>,
+    ) {
         let front = if let Some(front) = &mut self.front {
             front
         } else {
@@ -96,6 +105,7 @@ impl Waiter {
         };
         let Some(Streak {
             began,
+            first_token,
             wins,
             released: Some(released),
             yields_until,
@@ -108,12 +118,17 @@ impl Waiter {
             }
             return;
         };
-        // A caller without a queue is probably the only one anywhere, so it yields no longer than the store needs.
         let alone = self.release_delay.filter(|_| released.is_cancelled());
-        let head_start = alone.map_or(YIELD, |delay| delay + ACQUISITION);
+        let (streak_time, head_start) =
+            alone.map_or((STREAK_TIME, YIELD), |delay| (LOOP_TIME, delay + ACQUISITION));
         log_wait(&self.stream, "the previous caller in this process has the lock");
         released.run_until_cancelled(changed).await;
-        let is_long = *wins >= STREAK_WINS && began.elapsed() >= STREAK_TIME;
+        let is_long = *wins >= STREAK_WINS && began.elapsed() >= streak_time;
+        // A caller without a queue is often the only one anywhere, and must not pause then.
+        if is_long && alone.is_some() && yields_until.is_none() && awaited.await < *first_token {
+            **front = None;
+            return;
+        }
         // `changed` may fire before the previous winner has the reply to its release, so wait briefly for `released`.
         if is_long && timeout(YIELD, released.cancelled()).await.is_ok() {
             log_wait(
@@ -133,10 +148,11 @@ impl Waiter {
     }
 
     /// Extends the streak, and lets the next caller move to the front.
-    pub(super) fn won(mut self, released: &CancellationToken) {
+    pub(super) fn won(mut self, token: Option<FencingToken>, released: &CancellationToken) {
         if let Some(mut front) = self.front.take() {
             let streak = front.get_or_insert(Streak {
                 began: Instant::now(),
+                first_token: token,
                 wins: 0,
                 released: None,
                 yields_until: None,
@@ -237,13 +253,13 @@ mod tests {
                 let mut waiter = Waiter::new(&queues, &stream, None);
                 let released = CancellationToken::new();
                 let _held = loop {
-                    waiter.wait(false, sleep(secs(1.0))).await;
+                    waiter.wait(false, sleep(secs(1.0)), async { None }).await;
                     sleep(secs(0.001)).await;
                     if let Ok(held) = store.try_lock() {
                         break held;
                     }
                 };
-                waiter.won(&released);
+                waiter.won(None, &released);
                 sleep(secs(work)).await;
                 released.cancel();
             }))
@@ -253,21 +269,26 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn one_caller_in_a_loop_yields_only_if_standbys_would_never_find_the_lock_free() {
-        for (release_delay, gap, wait, head_start) in [
-            (Some(secs(0.1)), 0.001, 60.0, 0.2),
-            (Some(secs(1.0)), 0.001, 60.0, 1.1),
-            (Some(secs(1.0)), 0.001, 0.5, 0.5),
-            (Some(secs(1.0)), 0.05, 60.0, 0.0),
-            (None, 0.001, 60.0, 0.0),
+    async fn one_caller_in_a_loop_yields_only_to_a_standby_that_would_never_find_the_lock_free() {
+        // The streak's tokens begin at 101.
+        for (release_delay, awaited, gap, wait, head_start) in [
+            (Some(secs(0.1)), 101, 0.001, 60.0, 0.2),
+            (Some(secs(0.1)), 115, 0.001, 60.0, 0.6),
+            (Some(secs(0.1)), 100, 0.001, 60.0, 0.0),
+            (Some(secs(1.0)), 0, 0.001, 60.0, 0.0),
+            (Some(secs(1.0)), 101, 0.001, 60.0, 1.1),
+            (Some(secs(1.0)), 101, 0.001, 0.5, 0.5),
+            (Some(secs(1.0)), 115, 0.05, 60.0, 0.0),
+            (None, 115, 0.001, 60.0, 0.0),
         ] {
             let (queues, stream) = (Arc::default(), StreamName::new("a").unwrap());
             let began = Instant::now();
-            for _ in 0..15 {
+            for token in 101..=115 {
                 let mut waiter = Waiter::new(&queues, &stream, release_delay);
-                let _ = timeout(secs(wait), waiter.wait(false, sleep(secs(1.0)))).await;
+                let awaited = async { FencingToken::new(awaited) };
+                let _ = timeout(secs(wait), waiter.wait(false, sleep(secs(1.0)), awaited)).await;
                 let released = CancellationToken::new();
-                waiter.won(&released);
+                waiter.won(FencingToken::new(token), &released);
                 sleep(secs(1.0 - gap)).await;
                 released.cancel();
                 sleep(secs(gap)).await;

@@ -9,7 +9,7 @@ use tokio::sync::watch;
 use super::{
     error::LockError,
     service::{LockService, LockState},
-    types::{InstanceId, StreamName},
+    types::{FencingToken, InstanceId, StreamName},
     work::WorkRecord,
 };
 
@@ -71,6 +71,13 @@ pub(crate) trait Backend: LockService {
     /// How long a standby in another process may need to notice a release. `None` if it learns of that as soon as the holder does.
     fn release_delay(&self) -> Option<Duration> {
         None
+    }
+
+    /// The newest token at which a standby has seen that another process took the lock again, instead of leaving it free. Only stores
+    /// with a [`release_delay`](Self::release_delay) record it.
+    async fn awaited_token(&self, stream: &StreamName) -> Result<Option<FencingToken>, LockError> {
+        let _ = stream;
+        Ok(None)
     }
 
     /// Writes a note in one step, unless another writer has used the slot within [`NOTE_LIFE`]. Returns whether it did.

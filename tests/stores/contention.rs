@@ -5,10 +5,11 @@ use std::{sync::Arc, time::Duration};
 use futures_util::future::join_all;
 use leasewarden::{LeaderElector, LockService};
 use leasewarden_faultproxy::{Fault, Match};
-use leasewarden_harness::{Namespace, Store, within};
-use tokio::time::sleep;
+use leasewarden_harness::{Namespace, Store, eventually, within};
+use mongodb::bson::doc;
+use tokio::time::{sleep, timeout};
 
-use crate::{Mongo, Redis, network::Network};
+use crate::{Mongo, Redis, call, hour, instance, network::Network, orders};
 
 const CALLERS: usize = 50;
 
@@ -92,4 +93,56 @@ async fn one_caller_in_a_loop_starves_no_other_process_in_mongodb_or_a_file() {
         }
     }))
     .await;
+}
+
+#[tokio::test]
+async fn only_a_standby_in_another_process_asks_a_loop_for_a_turn() {
+    let (mongo, file) = (Mongo::start_with(&[]).await, Store::file());
+    let tokens = mongo.collection("_leasewarden_tokens").await;
+    let in_mongodb = async || {
+        let marked = doc! { "awaited": { "$exists": true } };
+        tokens.count_documents(marked).await.unwrap() > 0
+    };
+    let in_the_file = async || {
+        let connection = rusqlite::Connection::open(file.folder().join("locks.db")).unwrap();
+        connection
+            .query_row("SELECT 1 FROM awaited", [], |_| Ok(()))
+            .is_ok()
+    };
+    let mongodb = Store::at(&mongo.url, ());
+    tokio::join!(
+        asks_for_a_turn(&mongodb, in_mongodb),
+        asks_for_a_turn(&file, in_the_file)
+    );
+}
+
+async fn asks_for_a_turn(store: &Store, has_asked: impl AsyncFn() -> bool) {
+    let (busy, other) = (store.locks(), store.locks());
+    let (stream, holder, standby) = (orders(), instance("holder"), instance("standby"));
+    let retake = async || {
+        call(async || busy.release(&stream, &holder).await).await.unwrap();
+        call(async || busy.try_acquire(&stream, &holder, hour()).await)
+            .await
+            .unwrap();
+    };
+    let stand_by = async |locks: &dyn LockService| loop {
+        locks.changed(&stream, &standby, false).await;
+    };
+    let in_a_loop = async || loop {
+        retake().await;
+        sleep(Duration::from_millis(200)).await;
+    };
+    let several_polls = Duration::from_millis(2500);
+    let _ = timeout(several_polls, async {
+        tokio::join!(stand_by(&*busy), in_a_loop())
+    })
+    .await;
+    assert!(!has_asked().await, "only its own process waits");
+    retake().await;
+    let _ = timeout(several_polls, stand_by(&*other)).await;
+    assert!(!has_asked().await, "the standby has seen only one term");
+    tokio::select! {
+        _ = async { tokio::join!(stand_by(&*other), in_a_loop()) } => unreachable!(),
+        () = eventually("the standby asks", &has_asked) => {}
+    }
 }

@@ -88,7 +88,7 @@ impl Instance {
                 }
                 Err(error) => return Err(error),
                 Ok(grant) => {
-                    waiter.won(&self.released);
+                    waiter.won(grant.token, &self.released);
                     return Ok(grant);
                 }
             }
@@ -108,11 +108,11 @@ impl Instance {
     /// Waits for everything in the election that delays an acquisition, in this order: earlier callers in this process, the
     /// current holder, a job's hold on record, the head start of other replicas in a shutdown or after a stall, and placement.
     async fn wait_before_acquire(&self, waiter: &mut Waiter, seat: Option<&Seat>, has_asked: bool) {
+        let locks = &*self.settings.locks;
+        // Ignore an error here, because the acquisition reports it.
+        let awaited = async { backend_of(locks)?.awaited_token(&self.stream).await.ok()? };
         waiter
-            .wait(
-                has_asked,
-                self.settings.locks.changed(&self.stream, &self.id, false),
-            )
+            .wait(has_asked, locks.changed(&self.stream, &self.id, false), awaited)
             .await;
         if has_asked {
             self.wait_for_hold_on_record().await;

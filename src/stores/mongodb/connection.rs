@@ -56,6 +56,8 @@ const POOL_SIZE_MIN: u32 = 3;
 
 pub(crate) struct Connection {
     pub(crate) url: ConnectionString,
+    /// A random id of this process. It tells two processes apart if they use the same instance id.
+    pub(super) process: String,
     pub(super) standbys: Arc<Standbys>,
     /// The driver's view of the servers.
     pub(crate) topology: watch::Sender<Option<TopologyDescription>>,
@@ -89,6 +91,7 @@ impl Connection {
         Self {
             admission: Arc::new(Admission::new(pool_size, max_connecting)),
             url,
+            process: uuid::Uuid::new_v4().simple().to_string(),
             standbys: Arc::new(Standbys::new()),
             topology: watch::Sender::new(None),
             store: OnceCell::new(),

@@ -9,7 +9,10 @@ use mongodb::bson::{Document, doc};
 
 use super::{connection::update, service::MongoLockService};
 use crate::{
-    lock::{Backend, LockError, LockService, LockState, NOTE_LIFE, StoredNote, StreamName, WorkRecord},
+    lock::{
+        Backend, FencingToken, LockError, LockService, LockState, NOTE_LIFE, StoredNote, StreamName,
+        WorkRecord,
+    },
     stores::{StoredLock, for_probe, millis},
 };
 
@@ -38,6 +41,15 @@ impl MongoLockService {
 impl Backend for MongoLockService {
     fn release_delay(&self) -> Option<Duration> {
         Some(self.connection.release_delay())
+    }
+
+    async fn awaited_token(&self, stream: &StreamName) -> Result<Option<FencingToken>, LockError> {
+        let token = self
+            .connection
+            .call(|store| store.tokens.find_one(doc! { "_id": stream.as_str() }));
+        Ok(token
+            .await?
+            .and_then(|token| FencingToken::new(token.get_i64("awaited").ok()?)))
     }
 
     async fn read_notes(&self, max_age: Duration) -> Result<Vec<StoredNote>, LockError> {

@@ -150,6 +150,11 @@ pub(super) fn token(lock: &Document) -> Option<FencingToken> {
     FencingToken::new(ours.get_i64("token").ok().filter(|_| is_ours)?)
 }
 
+/// The id of the process that holds the lock. Instances of FlowWarden have none.
+pub(super) fn process(lock: &Document) -> Option<&str> {
+    lock.get_document("leasewarden").ok()?.get_str("process").ok()
+}
+
 pub(super) fn last_write(lock: &Document) -> LastWrite {
     let field = |name| lock.get_document("leasewarden").ok()?.get_i64(name).ok();
     field("sent").zip(field("validUntil")).unwrap_or_default()

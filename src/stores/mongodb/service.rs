@@ -38,8 +38,6 @@ use crate::{
 #[derive(Clone)]
 pub struct MongoLockService {
     pub(crate) connection: Arc<Connection>,
-    /// A random id of this process. It tells two processes apart if they use the same instance id.
-    process: String,
     /// The acquisitions that a release must wait for, even if their callers have given up.
     acquisitions: watch::Sender<Vec<Claim>>,
 }
@@ -66,7 +64,6 @@ impl MongoLockService {
         }
         Ok(Self {
             connection: Arc::new(Connection::new(url)),
-            process: uuid::Uuid::new_v4().simple().to_string(),
             acquisitions: watch::Sender::new(Vec::new()),
         })
     }
@@ -79,7 +76,7 @@ impl MongoLockService {
         Claim {
             stream: request.stream.clone(),
             instance: request.instance.clone(),
-            process: self.process.clone(),
+            process: self.connection.process.clone(),
             ttl: request.ttl,
             entry: Entry::of(request),
             replaces: request.replaces,
@@ -186,7 +183,7 @@ impl MongoLockService {
             .wait_for(|claims| !claims.iter().any(is_earlier))
             .await;
         // Do not delete a newer record: if this request arrives late, the instance may have acquired the lock again.
-        let is_another_process = doc! { "leasewarden.process": { "$ne": &self.process } };
+        let is_another_process = doc! { "leasewarden.process": { "$ne": &self.connection.process } };
         let is_not_late = doc! { "leasewarden.sent": { "$lte": micros(now) } };
         let lock = doc! {
             "_id": stream.as_str(),

@@ -3,7 +3,7 @@
 use std::{
     collections::HashMap,
     sync::{Arc, Mutex, Once, Weak},
-    time::Duration,
+    time::{Duration, SystemTime},
 };
 
 use futures_util::TryStreamExt;
@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     connection::{Connection, Store},
-    record::{holder, is_over, last_write},
+    record::{date, holder, is_over, last_write, process},
     work::stored,
 };
 use crate::{
@@ -39,6 +39,9 @@ const BATCH: u16 = 10_000;
 
 /// `None` if the lock is free, has expired, or could not be read.
 type Holder = Option<String>;
+
+/// For each stream that another process holds: the id of that process, and the time of its acquisition.
+type Terms = HashMap<String, (String, Option<SystemTime>)>;
 
 pub(super) struct Standbys {
     /// One channel for each stream name.
@@ -106,26 +109,54 @@ impl Connection {
 
 async fn poll(connection: Weak<Connection>) {
     let mut began = Instant::now();
+    let mut terms = Terms::new();
     loop {
         sleep_until(began + POLL).await;
         began = Instant::now();
         let Some(connection) = connection.upgrade() else {
             return;
         };
+        let last_terms = std::mem::take(&mut terms);
         for streams in connection.standbys.streams().chunks(BATCH.into()) {
             // After an error, all locks look free. So each standby asks for itself, and reports what is wrong.
             let read = connection.call(|store| read_held(store, streams));
             let mut held = logged(Subject::Stream, "*", "poll", read)
                 .await
                 .unwrap_or_default();
+            let mut retaken = Vec::new();
             for stream in streams {
                 let lock = held
                     .remove(stream)
                     .inspect(|lock| connection.standbys.see(stream, lock));
                 connection.standbys.tell(stream, lock.as_ref().map(holder));
+                if let Some(lock) = &lock
+                    && let Some(process) = process(lock).filter(|process| *process != connection.process)
+                {
+                    let acquired = date(lock, "acquiredAt");
+                    if last_terms
+                        .get(stream)
+                        .is_some_and(|last| last.0 == process && last.1 != acquired)
+                    {
+                        retaken.push(stream.clone());
+                    }
+                    terms.insert(stream.clone(), (process.to_owned(), acquired));
+                }
+            }
+            if !retaken.is_empty() {
+                runtime().spawn(mark_awaited(Arc::clone(&connection), retaken));
             }
         }
     }
+}
+
+/// Sets the [`awaited_token`](crate::lock::Backend::awaited_token) of each stream. If that fails, a later poll does it again.
+async fn mark_awaited(connection: Arc<Connection>, streams: Vec<String>) {
+    let (tokens, mark) = (
+        doc! { "_id": { "$in": streams } },
+        doc! { "$set": { "awaited": "$token" } },
+    );
+    let write = connection.call(|store| store.tokens.update_many(tokens, vec![mark]));
+    let _ = logged(Subject::Stream, "*", "ask for a turn", write).await;
 }
 
 /// Each lock that has not expired by the server's clock.

@@ -8,7 +8,7 @@ use super::{
     table::{Record, Table},
 };
 use crate::{
-    lock::{FencingToken, Grant, LockError, LockRequest, Moment, NotHeld},
+    lock::{FencingToken, Grant, LockError, LockRequest, Moment, NotHeld, StreamName},
     support::{log::emit, telemetry::LOCK},
 };
 
@@ -82,6 +82,20 @@ impl Contender {
             Some(record) if record.valid_until == record.written => Err(LockError::NotHeld(NotHeld::Deleted)),
             Some(_) => Err(LockError::NotHeld(NotHeld::Expired)),
         })
+    }
+
+    /// Whether a standby must go on waiting. If another process has taken the lock again since the last poll, this tells it that we wait.
+    pub(super) fn poll(&mut self, table: &mut Table<'_>, stream: &StreamName) -> rusqlite::Result<bool> {
+        let Some(held) = self.holders.current(table, stream)? else {
+            return Ok(false);
+        };
+        let last = self.holders.last_seen(stream);
+        if last.is_some_and(|last| last.process == held.process && last.token != held.token)
+            && !self.wrote(&held)
+        {
+            table.set_awaited_token(stream, held.token)?;
+        }
+        Ok(true)
     }
 
     fn wrote(&self, record: &Record) -> bool {

@@ -72,6 +72,11 @@ impl Holders {
         Ok(held)
     }
 
+    /// The record that [`current`](Self::current) returned in an earlier transaction.
+    pub(super) fn last_seen(&self, stream: &StreamName) -> Option<&Record> {
+        self.seen.get(stream).map(|(record, _)| record)
+    }
+
     pub(super) fn end_transaction(&mut self, is_committed: bool) {
         self.file = None;
         let changes = std::mem::take(&mut self.uncommitted);

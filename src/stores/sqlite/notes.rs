@@ -14,7 +14,7 @@ use super::{
     service::SqliteLockService,
 };
 use crate::{
-    lock::{Backend, LockError, LockState, NOTE_LIFE, StoredNote, StreamName, WorkRecord},
+    lock::{Backend, FencingToken, LockError, LockState, NOTE_LIFE, StoredNote, StreamName, WorkRecord},
     stores::{StoredLock, millis},
     support::runtime::runtime,
 };
@@ -70,6 +70,13 @@ impl SqliteLockService {
 impl Backend for SqliteLockService {
     fn release_delay(&self) -> Option<Duration> {
         Some(POLL_INTERVAL)
+    }
+
+    async fn awaited_token(&self, stream: &StreamName) -> Result<Option<FencingToken>, LockError> {
+        let stream = stream.clone();
+        self.queue
+            .call(move |_, table| table.awaited_token(&stream))
+            .await
     }
 
     async fn read_notes(&self, max_age: Duration) -> Result<Vec<StoredNote>, LockError> {

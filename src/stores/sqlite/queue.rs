@@ -159,7 +159,7 @@ impl Worker {
             self.standbys.retain(|(stream, wake)| {
                 !wake.is_closed()
                     && !connection.is_autocommit()
-                    && matches!(self.contender.holders.current(&mut table, stream), Ok(Some(_)))
+                    && self.contender.poll(&mut table, stream).unwrap_or(false)
             });
             self.next_poll = Instant::now() + POLL_INTERVAL;
         }

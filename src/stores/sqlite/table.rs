@@ -58,6 +58,9 @@ const PAST_STREAMS: &str = "CREATE TABLE IF NOT EXISTS past_streams (stream TEXT
 /// Forgets a stream after 40 days, which is long enough for a monthly job.
 const FORGET_STREAMS: &str = "DELETE FROM past_streams WHERE day < unixepoch() / 86400 - 40";
 
+/// Has the [`awaited_token`](crate::lock::Backend::awaited_token) of each stream. It matters for seconds, so each clean-up drops the table.
+const AWAITED: &str = "CREATE TABLE IF NOT EXISTS awaited (stream TEXT PRIMARY KEY, token INTEGER NOT NULL) STRICT, WITHOUT ROWID";
+
 #[derive(Clone)]
 pub(super) struct Record {
     pub(super) token: i64,
@@ -265,6 +268,7 @@ impl<'a> Table<'a> {
             expired += " AND ifnull(CASE WHEN json_valid(work) THEN work ->> 'hold_until' END, 0) < unixepoch() * 1000";
         }
         self.delete(&expired, micros(SystemClock.now()))?;
+        self.connection.execute_batch("DROP TABLE IF EXISTS awaited")?;
         self.connection.execute_batch(FORGET_STREAMS)
     }
 
@@ -289,6 +293,21 @@ impl<'a> Table<'a> {
             .connection
             .prepare("SELECT 1 FROM past_streams WHERE stream = ?1")?;
         past.exists([stream.as_str()])
+    }
+
+    pub(super) fn set_awaited_token(&self, stream: &StreamName, token: i64) -> Result<()> {
+        self.connection.execute_batch(AWAITED)?;
+        let write = "INSERT OR REPLACE INTO awaited VALUES (?1, ?2)";
+        self.connection.execute(write, (stream.as_str(), token)).map(drop)
+    }
+
+    pub(super) fn awaited_token(&self, stream: &StreamName) -> Result<Option<FencingToken>> {
+        self.connection.execute_batch(AWAITED)?;
+        let read = "SELECT token FROM awaited WHERE stream = ?1";
+        let token = self
+            .connection
+            .query_row(read, [stream.as_str()], |row| row.get(0));
+        Ok(token.optional()?.and_then(FencingToken::new))
     }
 
     pub(crate) fn release(
