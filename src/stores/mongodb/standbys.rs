@@ -27,6 +27,7 @@ use crate::{
     lock::StreamName,
     stores::sightings::Sightings,
     support::{
+        backoff::backoff,
         mutex::lock,
         request_log::{Subject, logged},
         runtime::runtime,
@@ -108,11 +109,11 @@ impl Connection {
 }
 
 async fn poll(connection: Weak<Connection>) {
-    let mut began = Instant::now();
+    let mut next_poll = Instant::now() + POLL;
     let mut terms = Terms::new();
     loop {
-        sleep_until(began + POLL).await;
-        began = Instant::now();
+        sleep_until(next_poll).await;
+        next_poll = Instant::now() + POLL;
         let Some(connection) = connection.upgrade() else {
             return;
         };
@@ -144,6 +145,8 @@ async fn poll(connection: Weak<Connection>) {
             }
             if !retaken.is_empty() {
                 runtime().spawn(mark_awaited(Arc::clone(&connection), retaken));
+                // Shift the polls, or a standby that always polls just after another would never get a turn.
+                next_poll = Instant::now() + backoff(POLL, POLL, 1);
             }
         }
     }
