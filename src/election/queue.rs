@@ -27,7 +27,8 @@ const STREAK_TIME: Duration = Duration::from_secs(10);
 pub(super) const YIELD: Duration = Duration::from_millis(1100);
 /// If standbys notice a release late, a streak outlasts a gap of this length. Otherwise one caller in a loop would starve them too.
 const STREAK_GAP: Duration = Duration::from_millis(20);
-/// Replaces [`STREAK_TIME`] for such a caller. It can be short, because that caller yields only if a standby waits.
+/// The streak of such a caller can be short, because it yields only if a standby waits.
+const LOOP_WINS: u32 = 2;
 const LOOP_TIME: Duration = Duration::from_secs(1);
 /// The time for a standby's acquisition, after it has noticed the release.
 const ACQUISITION: Duration = Duration::from_millis(100);
@@ -119,11 +120,13 @@ impl Waiter {
             return;
         };
         let alone = self.release_delay.filter(|_| released.is_cancelled());
-        let (streak_time, head_start) =
-            alone.map_or((STREAK_TIME, YIELD), |delay| (LOOP_TIME, delay + ACQUISITION));
+        let (streak_wins, streak_time, head_start) = match alone {
+            Some(delay) => (LOOP_WINS, LOOP_TIME, delay + ACQUISITION),
+            None => (STREAK_WINS, STREAK_TIME, YIELD),
+        };
         log_wait(&self.stream, "the previous caller in this process has the lock");
         released.run_until_cancelled(changed).await;
-        let is_long = *wins >= STREAK_WINS && began.elapsed() >= streak_time;
+        let is_long = *wins >= streak_wins && began.elapsed() >= streak_time;
         // A caller without a queue is often the only one anywhere, and must not pause then.
         if is_long && alone.is_some() && yields_until.is_none() && awaited.await < *first_token {
             **front = None;
@@ -273,7 +276,7 @@ mod tests {
         // The streak's tokens begin at 101.
         for (release_delay, awaited, gap, wait, head_start) in [
             (Some(secs(0.1)), 101, 0.001, 60.0, 0.2),
-            (Some(secs(0.1)), 115, 0.001, 60.0, 0.6),
+            (Some(secs(0.1)), 115, 0.001, 60.0, 1.4),
             (Some(secs(0.1)), 100, 0.001, 60.0, 0.0),
             (Some(secs(1.0)), 0, 0.001, 60.0, 0.0),
             (Some(secs(1.0)), 101, 0.001, 60.0, 1.1),

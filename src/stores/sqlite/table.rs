@@ -58,7 +58,7 @@ const PAST_STREAMS: &str = "CREATE TABLE IF NOT EXISTS past_streams (stream TEXT
 /// Forgets a stream after 40 days, which is long enough for a monthly job.
 const FORGET_STREAMS: &str = "DELETE FROM past_streams WHERE day < unixepoch() / 86400 - 40";
 
-/// Has the [`awaited_token`](crate::lock::Backend::awaited_token) of each stream. It matters for seconds, so each clean-up drops the table.
+/// Has the [`awaited_token`](crate::lock::Backend::awaited_token) of each stream.
 const AWAITED: &str = "CREATE TABLE IF NOT EXISTS awaited (stream TEXT PRIMARY KEY, token INTEGER NOT NULL) STRICT, WITHOUT ROWID";
 
 #[derive(Clone)]
@@ -268,7 +268,6 @@ impl<'a> Table<'a> {
             expired += " AND ifnull(CASE WHEN json_valid(work) THEN work ->> 'hold_until' END, 0) < unixepoch() * 1000";
         }
         self.delete(&expired, micros(SystemClock.now()))?;
-        self.connection.execute_batch("DROP TABLE IF EXISTS awaited")?;
         self.connection.execute_batch(FORGET_STREAMS)
     }
 
@@ -297,6 +296,9 @@ impl<'a> Table<'a> {
 
     pub(super) fn set_awaited_token(&self, stream: &StreamName, token: i64) -> Result<()> {
         self.connection.execute_batch(AWAITED)?;
+        // Tokens are times in milliseconds, so this forgets those that are a day old.
+        self.connection
+            .execute("DELETE FROM awaited WHERE token < ?1 - 86400000", [token])?;
         let write = "INSERT OR REPLACE INTO awaited VALUES (?1, ?2)";
         self.connection.execute(write, (stream.as_str(), token)).map(drop)
     }
