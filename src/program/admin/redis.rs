@@ -16,7 +16,7 @@ use crate::{
     stores::{
         RedisLockService, StoredLock,
         redis::{
-            keys::{lock_key, own_key, pattern},
+            keys::{lock_key, pattern},
             script::Script,
             url::{Address, Kind},
             work::WorkField,
@@ -200,12 +200,7 @@ impl RedisAdmin {
     ) -> Result<Option<StoredLock>, LockError> {
         if !has_first_key {
             // A lock without its first key is nearly always free. Check that with a plain read, which costs less than the script.
-            let key = own_key(&self.locks.key(stream));
-            let fields: HashMap<String, Vec<u8>> = self
-                .locks
-                .link
-                .query(&key, redis::cmd("HGETALL").arg(&key))
-                .await?;
+            let fields: HashMap<String, Vec<u8>> = self.locks.own_fields(stream).await?;
             let number = |name: &str| str::from_utf8(fields.get(name)?).ok()?.parse::<i64>().ok();
             let work = || WorkField::read(fields.get("work")?, number("token")?)?.work();
             let is_held = number("expiresAt")

@@ -136,7 +136,23 @@ impl RedisLockService {
     ) -> Result<T, LockError> {
         let arguments = (2, key, own_key(key), arguments).to_redis_args();
         let reply = self.link.send(key, Request::Script(script, &arguments)).await;
-        reply.map_err(|error| match error {
+        reply.map_err(|error| self.name_keys(key, error))
+    }
+
+    /// Reads the second key of a lock without a script.
+    pub(crate) async fn own_fields<T: FromRedisValue>(&self, stream: &StreamName) -> Result<T, LockError> {
+        let key = self.key(stream);
+        let own_key = own_key(&key);
+        let reply = self
+            .link
+            .query(&own_key, redis::cmd("HGETALL").arg(&own_key))
+            .await;
+        reply.map_err(|error| self.name_keys(&key, error))
+    }
+
+    /// Adds the keys to the error of a request for the lock with this key.
+    fn name_keys(&self, key: &str, error: LockError) -> LockError {
+        match error {
             // Name both key patterns, because Redis does not say which key it refuses.
             LockError::ActionRequired(text) if text.contains(FORBIDDEN_KEY) => {
                 let keys = pattern(&self.prefix);
@@ -151,7 +167,7 @@ impl RedisLockService {
                 ))
             }
             error => error,
-        })
+        }
     }
 
     /// Makes a write that leaves nothing behind, and changes no field of the lock with this key.

@@ -103,3 +103,12 @@ async fn each_missing_right_is_named_or_not_needed() {
         "&fw:lock:* &__keyspace@*__:fw:lock:* +evalsha +hpexpireat +publish +psubscribe +asking"
     );
 }
+
+#[tokio::test]
+async fn a_list_of_released_locks_names_the_missing_key() {
+    let (server, right) = (Redis::start("").await, "~{fw:lock:*}:token");
+    let [url, all] = [user_without(&server, "reader", right).await, address(&server)]
+        .map(|place| format!("redis://{place}"));
+    assert!(works(&all, &["run", "orders", "--", "true"], right).await);
+    assert!(!works(&url, &["status"], right).await);
+}
