@@ -35,6 +35,12 @@ impl MongoLockService {
             .call(|store| async { store.tokens.aggregate(stages).await?.try_collect().await })
             .await
     }
+
+    async fn token_document(&self, stream: &StreamName) -> Result<Option<Document>, LockError> {
+        self.connection
+            .call(|store| store.tokens.find_one(doc! { "_id": stream.as_str() }))
+            .await
+    }
 }
 
 #[async_trait]
@@ -44,12 +50,8 @@ impl Backend for MongoLockService {
     }
 
     async fn awaited_token(&self, stream: &StreamName) -> Result<Option<FencingToken>, LockError> {
-        let token = self
-            .connection
-            .call(|store| store.tokens.find_one(doc! { "_id": stream.as_str() }));
-        Ok(token
-            .await?
-            .and_then(|token| FencingToken::new(token.get_i64("awaited").ok()?)))
+        let token = self.token_document(stream).await?;
+        Ok(token.and_then(|token| FencingToken::new(token.get_i64("awaited").ok()?)))
     }
 
     async fn read_notes(&self, max_age: Duration) -> Result<Vec<StoredNote>, LockError> {
@@ -101,10 +103,7 @@ impl Backend for MongoLockService {
     }
 
     async fn has_stream(&self, stream: &StreamName) -> Result<bool, LockError> {
-        let token = self
-            .connection
-            .call(|store| store.tokens.find_one(doc! { "_id": stream.as_str() }));
-        Ok(token.await?.is_some() || self.unreleased(stream).await?.is_some())
+        Ok(self.token_document(stream).await?.is_some() || self.unreleased(stream).await?.is_some())
     }
 
     fn can_check_permissions(&self) -> bool {

@@ -102,8 +102,7 @@ impl Claim {
     /// When this instance sent the request that wrote the record.
     fn sent_last(&self, lock: &Document) -> Option<i64> {
         let ours = lock.get_document("leasewarden").ok()?;
-        let is_mine = holder(lock) == self.instance.as_str()
-            && ours.get_str("process").ok() == Some(self.process.as_str());
+        let is_mine = holder(lock) == self.instance.as_str() && process(lock) == Some(self.process.as_str());
         ours.get_i64("sent").ok().filter(|_| is_mine)
     }
 
