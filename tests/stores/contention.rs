@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
-use leasewarden::{LeaderElector, LockService};
+use leasewarden::{LeaderElector, LockError, LockService};
 use leasewarden_faultproxy::{Fault, Match};
 use leasewarden_harness::{Namespace, Store, eventually, within};
 use mongodb::bson::doc;
@@ -143,6 +143,37 @@ async fn asks_for_a_turn(store: &Store, has_asked: impl AsyncFn() -> bool) {
     assert!(!has_asked().await, "the standby has seen only one term");
     tokio::select! {
         _ = async { tokio::join!(stand_by(&*other), in_a_loop()) } => unreachable!(),
+        () = eventually("the standby asks", &has_asked) => {}
+    }
+}
+
+#[tokio::test]
+async fn in_mongodb_a_standby_that_loses_races_asks_for_a_turn_without_a_poll() {
+    let mongo = Mongo::start_with(&[]).await;
+    let tokens = mongo.collection("_leasewarden_tokens").await;
+    let polls_fail = doc! { "failCommands": ["find"], "errorCode": 13 };
+    let polls_fail = doc! { "configureFailPoint": "failCommand", "mode": "alwaysOn", "data": polls_fail };
+    mongo.members[0].run_command(polls_fail).await.unwrap();
+    let store = Store::at(&mongo.url, ());
+    let (busy, other) = (store.locks(), store.locks());
+    let (stream, holder, standby) = (orders(), instance("holder"), instance("standby"));
+    let stand_by = async {
+        loop {
+            other.changed(&stream, &standby, false).await;
+        }
+    };
+    let has_asked = async || {
+        call(async || busy.release(&stream, &holder).await).await.unwrap();
+        call(async || busy.try_acquire(&stream, &holder, hour()).await)
+            .await
+            .unwrap();
+        let answer = call(async || other.try_acquire(&stream, &standby, hour()).await).await;
+        assert!(matches!(answer, Err(LockError::Held { .. })), "{answer:?}");
+        let marked = doc! { "awaited": { "$exists": true } };
+        tokens.count_documents(marked).await.unwrap() > 0
+    };
+    tokio::select! {
+        () = stand_by => unreachable!(),
         () = eventually("the standby asks", &has_asked) => {}
     }
 }

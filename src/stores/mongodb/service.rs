@@ -86,19 +86,16 @@ impl MongoLockService {
 
     /// Reads the lock, even if it has expired.
     pub(crate) async fn unreleased(&self, stream: &StreamName) -> Result<Option<StoredLock>, LockError> {
-        let lock = self.connection.call(|store| self.read(store, stream)).await?;
+        let lock = self.connection.call(|store| read(store, stream)).await?;
+        let lock = lock.inspect(|lock| self.connection.standbys.see(stream.as_str(), lock));
         Ok(lock.as_ref().map(work::stored))
-    }
-
-    async fn read(&self, store: &Store, stream: &StreamName) -> Result<Option<Document>, Error> {
-        let read = [doc! { "$match": { "_id": stream.as_str() } }, mark_expired()];
-        let lock = store.locks.aggregate(read).await?.try_next().await?;
-        Ok(lock.inspect(|lock| self.connection.standbys.see(stream.as_str(), lock)))
     }
 
     /// Finds out what has become of the leader that this process has seen.
     async fn look(&self, store: &Store, stream: &StreamName) -> Result<(), Error> {
-        if self.read(store, stream).await?.is_none() {
+        if let Some(lock) = read(store, stream).await? {
+            self.connection.see_refusal(stream.as_str(), &lock);
+        } else {
             let last_token = store.last_token(stream.as_str()).await?;
             self.connection
                 .standbys
@@ -216,7 +213,7 @@ impl MongoLockService {
         } else {
             // A renewal is also refused by a lock that has expired.
             if !only_renews {
-                self.connection.standbys.see(claim.stream.as_str(), &lock);
+                self.connection.see_refusal(claim.stream.as_str(), &lock);
             }
             LockError::Held {
                 holder: holder(&lock),
@@ -225,6 +222,11 @@ impl MongoLockService {
             }
         })
     }
+}
+
+async fn read(store: &Store, stream: &StreamName) -> Result<Option<Document>, Error> {
+    let read = [doc! { "$match": { "_id": stream.as_str() } }, mark_expired()];
+    store.locks.aggregate(read).await?.try_next().await
 }
 
 /// Runs a call to its end even if its caller is dropped. So a release can wait for the answer to an acquisition, and the call keeps its

@@ -41,12 +41,18 @@ const BATCH: u16 = 10_000;
 /// `None` if the lock is free, has expired, or could not be read.
 type Holder = Option<String>;
 
-/// For each stream that another process holds: the id of that process, and the time of its acquisition.
-type Terms = HashMap<String, (String, Option<SystemTime>)>;
+/// A stream that standbys of this process wait for.
+#[derive(Default)]
+struct Followed {
+    holder: watch::Sender<Holder>,
+    /// The other process that last held the lock, and the time of its acquisition.
+    term: Option<(String, Option<SystemTime>)>,
+    /// When this process last asked for a turn.
+    asked: Option<Instant>,
+}
 
 pub(super) struct Standbys {
-    /// One channel for each stream name.
-    holders: Mutex<HashMap<String, watch::Sender<Holder>>>,
+    followed: Mutex<HashMap<String, Followed>>,
     pub(super) sightings: Sightings,
     polling: Once,
     /// Cancelled when the first standby waits. Until then, nobody needs a change stream.
@@ -56,7 +62,7 @@ pub(super) struct Standbys {
 impl Standbys {
     pub(super) fn new() -> Self {
         Self {
-            holders: Mutex::default(),
+            followed: Mutex::default(),
             sightings: Sightings::default(),
             polling: Once::new(),
             exist: CancellationToken::new(),
@@ -69,16 +75,16 @@ impl Standbys {
     }
 
     pub(super) fn tell(&self, stream: &str, holder: Holder) {
-        if let Some(sender) = lock(&self.holders).get(stream) {
-            sender.send_replace(holder);
+        if let Some(followed) = lock(&self.followed).get(stream) {
+            followed.holder.send_replace(holder);
         }
     }
 
     /// The streams that somebody still waits for.
     fn streams(&self) -> Vec<String> {
-        let mut holders = lock(&self.holders);
-        holders.retain(|_, sender| !sender.is_closed());
-        holders.keys().cloned().collect()
+        let mut streams = lock(&self.followed);
+        streams.retain(|_, followed| !followed.holder.is_closed());
+        streams.keys().cloned().collect()
     }
 }
 
@@ -101,23 +107,48 @@ impl Connection {
             standbys.exist.cancel();
             runtime().spawn(poll(Arc::downgrade(self)));
         });
-        lock(&standbys.holders)
+        lock(&standbys.followed)
             .entry(stream.as_str().to_owned())
             .or_default()
+            .holder
             .subscribe()
+    }
+
+    /// Remembers the lock that has refused an acquisition. On a replica set, a standby loses many races between two polls.
+    pub(super) fn see_refusal(self: &Arc<Self>, stream: &str, held: &Document) {
+        if self.see_term(stream, held) {
+            runtime().spawn(mark_awaited(Arc::clone(self), vec![stream.to_owned()]));
+        }
+    }
+
+    /// Remembers a lock that is held. Returns whether to ask for a turn, because the same process has acquired it again.
+    fn see_term(&self, stream: &str, held: &Document) -> bool {
+        self.standbys.see(stream, held);
+        let mut streams = lock(&self.standbys.followed);
+        let other = process(held).filter(|process| *process != self.process);
+        let (Some(followed), Some(other)) = (streams.get_mut(stream), other) else {
+            return false;
+        };
+        let acquired = date(held, "acquiredAt");
+        let last = followed.term.replace((other.to_owned(), acquired));
+        // The holder looks for a new mark about once a second, so more marks would only load the server.
+        let asks = last.is_some_and(|last| last.0 == other && last.1 != acquired)
+            && followed.asked.is_none_or(|asked| asked.elapsed() >= POLL / 2);
+        if asks {
+            followed.asked = Some(Instant::now());
+        }
+        asks
     }
 }
 
 async fn poll(connection: Weak<Connection>) {
     let mut next_poll = Instant::now() + POLL;
-    let mut terms = Terms::new();
     loop {
         sleep_until(next_poll).await;
         next_poll = Instant::now() + POLL;
         let Some(connection) = connection.upgrade() else {
             return;
         };
-        let last_terms = std::mem::take(&mut terms);
         for streams in connection.standbys.streams().chunks(BATCH.into()) {
             // After an error, all locks look free. So each standby asks for itself, and reports what is wrong.
             let read = connection.call(|store| read_held(store, streams));
@@ -126,22 +157,14 @@ async fn poll(connection: Weak<Connection>) {
                 .unwrap_or_default();
             let mut retaken = Vec::new();
             for stream in streams {
-                let lock = held
-                    .remove(stream)
-                    .inspect(|lock| connection.standbys.see(stream, lock));
-                connection.standbys.tell(stream, lock.as_ref().map(holder));
-                if let Some(lock) = &lock
-                    && let Some(process) = process(lock).filter(|process| *process != connection.process)
+                let lock = held.remove(stream);
+                if lock
+                    .as_ref()
+                    .is_some_and(|lock| connection.see_term(stream, lock))
                 {
-                    let acquired = date(lock, "acquiredAt");
-                    if last_terms
-                        .get(stream)
-                        .is_some_and(|last| last.0 == process && last.1 != acquired)
-                    {
-                        retaken.push(stream.clone());
-                    }
-                    terms.insert(stream.clone(), (process.to_owned(), acquired));
+                    retaken.push(stream.clone());
                 }
+                connection.standbys.tell(stream, lock.as_ref().map(holder));
             }
             if !retaken.is_empty() {
                 runtime().spawn(mark_awaited(Arc::clone(&connection), retaken));
