@@ -29,7 +29,7 @@ pub(super) const YIELD: Duration = Duration::from_millis(1100);
 const STREAK_GAP: Duration = Duration::from_millis(20);
 /// The streak of such a caller can be short, because it yields only if a standby waits.
 const LOOP_WINS: u32 = 2;
-const LOOP_TIME: Duration = Duration::from_secs(1);
+const LOOP_TIME: Duration = Duration::from_millis(300);
 /// The time for a standby's acquisition, after it has noticed the release.
 const ACQUISITION: Duration = Duration::from_millis(100);
 

@@ -94,7 +94,7 @@ impl MongoLockService {
     /// Finds out what has become of the leader that this process has seen.
     async fn look(&self, store: &Store, stream: &StreamName) -> Result<(), Error> {
         if let Some(lock) = read(store, stream).await? {
-            self.connection.see_refusal(stream.as_str(), &lock);
+            self.connection.see_term(stream.as_str(), &lock);
         } else {
             let last_token = store.last_token(stream.as_str()).await?;
             self.connection
@@ -213,7 +213,7 @@ impl MongoLockService {
         } else {
             // A renewal is also refused by a lock that has expired.
             if !only_renews {
-                self.connection.see_refusal(claim.stream.as_str(), &lock);
+                self.connection.see_term(claim.stream.as_str(), &lock);
             }
             LockError::Held {
                 holder: holder(&lock),

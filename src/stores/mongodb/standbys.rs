@@ -2,7 +2,7 @@
 
 use std::{
     collections::HashMap,
-    sync::{Arc, Mutex, Once, Weak},
+    sync::{Arc, Mutex, OnceLock, Weak},
     time::{Duration, SystemTime},
 };
 
@@ -13,7 +13,7 @@ use mongodb::{
     error::Error,
 };
 use tokio::{
-    sync::watch,
+    sync::{mpsc, watch},
     time::{Instant, sleep_until},
 };
 use tokio_util::sync::CancellationToken;
@@ -35,6 +35,10 @@ use crate::{
 };
 
 const POLL: Duration = Duration::from_secs(1);
+/// The least time between two requests for a turn. The holder reads them about three times a second, so more would only load the server.
+const ASK_INTERVAL: Duration = Duration::from_millis(200);
+/// A stream is remembered for this many polls without a standby. So after our own turn, the first refusal asks for the next one.
+const IDLE_POLLS: u8 = 3;
 /// The most locks in one read, so that it stays below MongoDB's 16 MiB with the longest names.
 const BATCH: u16 = 10_000;
 
@@ -49,12 +53,14 @@ struct Followed {
     term: Option<(String, Option<SystemTime>)>,
     /// When this process last asked for a turn.
     asked: Option<Instant>,
+    idle_polls: u8,
 }
 
 pub(super) struct Standbys {
     followed: Mutex<HashMap<String, Followed>>,
     pub(super) sightings: Sightings,
-    polling: Once,
+    /// Takes the streams for [`mark_awaited`]. It is set when the polls begin.
+    asks: OnceLock<mpsc::UnboundedSender<String>>,
     /// Cancelled when the first standby waits. Until then, nobody needs a change stream.
     pub(super) exist: CancellationToken,
 }
@@ -64,7 +70,7 @@ impl Standbys {
         Self {
             followed: Mutex::default(),
             sightings: Sightings::default(),
-            polling: Once::new(),
+            asks: OnceLock::new(),
             exist: CancellationToken::new(),
         }
     }
@@ -83,8 +89,14 @@ impl Standbys {
     /// The streams that somebody still waits for.
     fn streams(&self) -> Vec<String> {
         let mut streams = lock(&self.followed);
-        streams.retain(|_, followed| !followed.holder.is_closed());
-        streams.keys().cloned().collect()
+        streams.retain(|_, followed| {
+            followed.idle_polls += u8::from(followed.holder.is_closed());
+            followed.idle_polls <= IDLE_POLLS
+        });
+        let awaited = streams
+            .iter()
+            .filter(|(_, followed)| !followed.holder.is_closed());
+        awaited.map(|(stream, _)| stream.clone()).collect()
     }
 }
 
@@ -103,41 +115,37 @@ impl Connection {
     /// The receiver gets the holder after each poll, and `None` after each release in the change stream. Ignore its initial value.
     pub(super) fn follow_holder(self: &Arc<Self>, stream: &StreamName) -> watch::Receiver<Holder> {
         let standbys = &self.standbys;
-        standbys.polling.call_once(|| {
+        standbys.asks.get_or_init(|| {
+            let (asks, streams) = mpsc::unbounded_channel();
             standbys.exist.cancel();
             runtime().spawn(poll(Arc::downgrade(self)));
+            runtime().spawn(mark_awaited(Arc::downgrade(self), streams));
+            asks
         });
-        lock(&standbys.followed)
-            .entry(stream.as_str().to_owned())
-            .or_default()
-            .holder
-            .subscribe()
+        let mut streams = lock(&standbys.followed);
+        let followed = streams.entry(stream.as_str().to_owned()).or_default();
+        followed.idle_polls = 0;
+        followed.holder.subscribe()
     }
 
-    /// Remembers the lock that has refused an acquisition. On a replica set, a standby loses many races between two polls.
-    pub(super) fn see_refusal(self: &Arc<Self>, stream: &str, held: &Document) {
-        if self.see_term(stream, held) {
-            runtime().spawn(mark_awaited(Arc::clone(self), vec![stream.to_owned()]));
-        }
-    }
-
-    /// Remembers a lock that is held. Returns whether to ask for a turn, because the same process has acquired it again.
-    fn see_term(&self, stream: &str, held: &Document) -> bool {
+    /// Remembers the lock that a poll or a lost race has shown. Asks for a turn, and returns `true`, if the same process has acquired it again.
+    pub(super) fn see_term(&self, stream: &str, held: &Document) -> bool {
         self.standbys.see(stream, held);
         let mut streams = lock(&self.standbys.followed);
         let other = process(held).filter(|process| *process != self.process);
-        let (Some(followed), Some(other)) = (streams.get_mut(stream), other) else {
+        let (Some(followed), Some(other), Some(asks)) =
+            (streams.get_mut(stream), other, self.standbys.asks.get())
+        else {
             return false;
         };
         let acquired = date(held, "acquiredAt");
         let last = followed.term.replace((other.to_owned(), acquired));
-        // The holder looks for a new mark about once a second, so more marks would only load the server.
-        let asks = last.is_some_and(|last| last.0 == other && last.1 != acquired)
-            && followed.asked.is_none_or(|asked| asked.elapsed() >= POLL / 2);
-        if asks {
+        let is_retaken = last.is_some_and(|last| last.0 == other && last.1 != acquired);
+        if is_retaken && followed.asked.is_none_or(|asked| asked.elapsed() >= ASK_INTERVAL) {
             followed.asked = Some(Instant::now());
+            let _ = asks.send(stream.to_owned());
         }
-        asks
+        is_retaken
     }
 }
 
@@ -155,34 +163,35 @@ async fn poll(connection: Weak<Connection>) {
             let mut held = logged(Subject::Stream, "*", "poll", read)
                 .await
                 .unwrap_or_default();
-            let mut retaken = Vec::new();
             for stream in streams {
                 let lock = held.remove(stream);
                 if lock
                     .as_ref()
                     .is_some_and(|lock| connection.see_term(stream, lock))
                 {
-                    retaken.push(stream.clone());
+                    // Shift the polls, or a standby that always polls just after another would never get a turn.
+                    next_poll = Instant::now() + backoff(POLL, POLL, 1);
                 }
                 connection.standbys.tell(stream, lock.as_ref().map(holder));
-            }
-            if !retaken.is_empty() {
-                runtime().spawn(mark_awaited(Arc::clone(&connection), retaken));
-                // Shift the polls, or a standby that always polls just after another would never get a turn.
-                next_poll = Instant::now() + backoff(POLL, POLL, 1);
             }
         }
     }
 }
 
-/// Sets the [`awaited_token`](crate::lock::Backend::awaited_token) of each stream. If that fails, a later poll does it again.
-async fn mark_awaited(connection: Arc<Connection>, streams: Vec<String>) {
-    let (tokens, mark) = (
-        doc! { "_id": { "$in": streams } },
-        doc! { "$set": { "awaited": "$token" } },
-    );
-    let write = connection.call(|store| store.tokens.update_many(tokens, vec![mark]));
-    let _ = logged(Subject::Stream, "*", "ask for a turn", write).await;
+/// Sets the [`awaited_token`](crate::lock::Backend::awaited_token) of the streams, with one write at a time for all of them.
+/// If that fails, the standby asks again at the holder's next term.
+async fn mark_awaited(connection: Weak<Connection>, mut asks: mpsc::UnboundedReceiver<String>) {
+    let mut streams = Vec::new();
+    while asks.recv_many(&mut streams, BATCH.into()).await > 0
+        && let Some(connection) = connection.upgrade()
+    {
+        let (tokens, mark) = (
+            doc! { "_id": { "$in": std::mem::take(&mut streams) } },
+            doc! { "$set": { "awaited": "$token" } },
+        );
+        let write = connection.call(|store| store.tokens.update_many(tokens, vec![mark]));
+        let _ = logged(Subject::Stream, "*", "ask for a turn", write).await;
+    }
 }
 
 /// Each lock that has not expired by the server's clock.
