@@ -95,7 +95,7 @@ fn the_modules_of_the_program_import_each_other_in_no_cycle() {
             .or_default()
             .extend(others.map(str::to_owned));
     }
-    assert!(imports["run"].contains("cli") && imports["process"].contains("log"));
+    assert!(imports["run"].contains("options") && imports["process"].contains("log"));
     // Removing each module that imports none of the rest leaves the cycles, and what imports them.
     for _ in 0..imports.len() {
         let left: BTreeSet<_> = imports.keys().cloned().collect();

@@ -1,13 +1,13 @@
 //! The `leasewarden` program: everything that needs the feature `cli`. The library never imports it.
 //!
-//! `entry` starts the subcommand. `ARCHITECTURE.md` says what each folder does.
+//! `cli` starts the subcommand. That has a folder of its name, or a file in `commands`. `ARCHITECTURE.md` says what each folder does.
 
 mod admin;
 mod checkpoint;
 mod cli;
+mod commands;
 mod dashboard;
 mod doctor;
-mod entry;
 mod http;
 #[cfg(unix)]
 mod label;
@@ -16,11 +16,11 @@ mod log;
 mod name_service;
 mod observe;
 mod operator;
+mod options;
 mod print;
 mod process;
 #[cfg(unix)]
 mod readiness;
-mod release;
 #[cfg(target_os = "linux")]
 mod run;
 #[cfg(unix)]
@@ -28,6 +28,6 @@ mod serve;
 mod targets;
 mod usage;
 
-pub use entry::main;
+pub use cli::main;
 
 use crate::support::text;

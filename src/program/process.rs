@@ -18,7 +18,7 @@ use super::{
     log::{Log, LogFormat},
     print::note,
     targets,
-    text::{printable, printable_lines},
+    text::{needs_escape, printable, printable_lines},
     usage::usage,
 };
 
@@ -102,6 +102,26 @@ pub(crate) fn warn(text: &str) {
     } else {
         note(text);
     }
+}
+
+/// Warns if a name is probably not what the user meant. It is not corrected, because running replicas may hold its lock.
+pub(crate) fn warn_of_typo(what: &str, name: &str) {
+    let is_invisible =
+        |c| needs_escape(c) || matches!(c, '\u{a0}' | '\u{ad}' | '\u{200b}' | '\u{2060}' | '\u{feff}');
+    let problem = if name.trim() != name {
+        "begins or ends with a space"
+    } else if name.contains(is_invisible) {
+        "has an invisible character"
+    } else if name.starts_with(['"', '\'', '“', '‘']) {
+        "includes quotation marks"
+    } else if name.starts_with('$') || name.contains("$(") || name.contains("${") {
+        "has a variable that was not expanded"
+    } else {
+        return;
+    };
+    warn(&format!(
+        "the {what} {name:?} {problem}. Programs that spell it differently use another lock"
+    ));
 }
 
 /// Escapes the message and the fields of a line of text, but not the colors around them.

@@ -1,14 +1,18 @@
 //! Reads and changes the checkpoint of a change stream, for `leasewarden checkpoint`.
 //!
-//! `stored` says what the document means, `change` turns a request into an update and says what that loses, `letters` sums up the
-//! dead letters, and `database` talks to MongoDB. `docs/checkpoints.md` has the format.
+//! `command` has the arguments, and prints the result. `stored` says what the document means, `change` turns a request into an
+//! update and says what that loses, `letters` sums up the dead letters, and `database` talks to MongoDB.
+//! `docs/checkpoints.md` has the format.
 
 mod change;
+mod command;
 mod database;
 mod letters;
 mod stored;
 
-pub(crate) use self::{
+pub(super) use command::{Args, run};
+
+use self::{
     change::Change,
     database::Checkpoints,
     letters::Letters,

@@ -2,13 +2,15 @@
 
 use clap::{CommandFactory, Parser, Subcommand};
 
+use super::help;
 #[cfg(target_os = "linux")]
-use super::run;
+use crate::program::run;
 #[cfg(unix)]
-use super::serve;
-use super::{
-    checkpoint, completion, control, crd, dashboard, doctor, help, history, operator, release, selftest,
-    status, verify, wait, who,
+use crate::program::serve;
+use crate::program::{
+    checkpoint,
+    commands::{completion, control, crd, history, release, selftest, status, verify, wait, who},
+    dashboard, doctor, operator,
 };
 
 /// Leader election and locks for services on Kubernetes.

@@ -7,7 +7,7 @@ use clap::{Arg, ArgMatches, Command, builder::BoolishValueParser, error::ErrorKi
 use crate::{
     StreamName,
     lease::Naming,
-    program::{http::Address, process::warn, text::needs_escape},
+    program::{http::Address, process::warn_of_typo},
 };
 
 /// Accepts values as people and templates write them: an empty variable, `False`, `1` or `JSON`.
@@ -56,26 +56,6 @@ pub(crate) fn check_exact_name(matches: ArgMatches) -> Result<ArgMatches, clap::
         return Err(clap::Error::raw(ErrorKind::ValueValidation, format!("{error}\n")));
     }
     Ok(matches)
-}
-
-/// Warns if a name is probably not what the user meant. It is not corrected, because running replicas may hold its lock.
-pub(crate) fn warn_of_typo(what: &str, name: &str) {
-    let is_invisible =
-        |c| needs_escape(c) || matches!(c, '\u{a0}' | '\u{ad}' | '\u{200b}' | '\u{2060}' | '\u{feff}');
-    let problem = if name.trim() != name {
-        "begins or ends with a space"
-    } else if name.contains(is_invisible) {
-        "has an invisible character"
-    } else if name.starts_with(['"', '\'', '“', '‘']) {
-        "includes quotation marks"
-    } else if name.starts_with('$') || name.contains("$(") || name.contains("${") {
-        "has a variable that was not expanded"
-    } else {
-        return;
-    };
-    warn(&format!(
-        "the {what} {name:?} {problem}. Programs that spell it differently use another lock"
-    ));
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@
 //!
 //! | file | what it does |
 //! |---|---|
+//! | `args` | the arguments, and the help |
 //! | `start` | starts the server, and names the store |
 //! | `follow` | reads the store, and starts again after a failure |
 //! | `declared` | reads which streams are declared |
@@ -16,6 +17,7 @@
 //! | `routes` | the files, and the guard against other web pages |
 //! | `page/` | what the browser runs. It has no build step |
 
+mod args;
 mod attention;
 mod board;
 mod commands;
@@ -26,4 +28,5 @@ mod routes;
 mod start;
 mod view;
 
+pub(super) use args::Args;
 pub(super) use start::run;

@@ -7,13 +7,13 @@ use std::{
 
 use tokio::sync::watch;
 
-use super::{board::Board, commands::Commands, follow::follow, routes::routes};
+use super::{Args, board::Board, commands::Commands, follow::follow, routes::routes};
 use crate::{
     lease::Naming,
     program::{
-        cli::{dashboard::Args, store::Store},
         http,
         observe::Selection,
+        options::store::Store,
         print::{note, without_secrets},
         process::block_on_threads,
         usage::usage,

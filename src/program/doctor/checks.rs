@@ -11,7 +11,7 @@ use kube::{
 };
 
 use super::{
-    leases,
+    Args, leases,
     permissions::Permissions,
     records,
     timing::{self, clock_difference, unreachable},
@@ -25,7 +25,6 @@ use crate::{
             Finding::{self, Fine, Fix, Hint},
             HIDDEN,
         },
-        cli::doctor::Args,
         observe::{LeaseReader, explain, get_if_exists, lease::ObservedLease},
         print::step,
         usage::usage,

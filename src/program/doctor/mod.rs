@@ -1,5 +1,6 @@
 //! `leasewarden doctor`: finds what would keep locks from working, and work that fails.
 
+mod args;
 mod checks;
 mod crash_takeover;
 mod leases;
@@ -10,4 +11,5 @@ mod timing;
 mod unknown;
 mod work;
 
+pub(super) use args::Args;
 pub(super) use checks::run;

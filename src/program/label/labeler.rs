@@ -19,7 +19,7 @@ use crate::{
     StreamName,
     election::Permissions,
     lease::{Naming, lease_name},
-    program::{cli::store::Store, targets, usage::usage},
+    program::{options::store::Store, targets, usage::usage},
     support::log::{emit, flush},
 };
 

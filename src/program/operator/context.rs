@@ -5,10 +5,10 @@ use std::sync::{Arc, Mutex};
 use kube::{Client, Config, api::PostParams};
 
 use super::{
-    events::Events, limiter::Limiter, metrics::Metrics, opt_in::Offer, pod_lists::PodLists,
+    Args, events::Events, limiter::Limiter, metrics::Metrics, opt_in::Offer, pod_lists::PodLists,
     requests::Requests,
 };
-use crate::program::{cli::operator::Args, observe::connection::Connection};
+use crate::program::observe::connection::Connection;
 
 pub(crate) const FIELD_MANAGER: &str = "leasewarden-operator";
 

@@ -35,6 +35,7 @@
 //!
 //! | file | what it does |
 //! |---|---|
+//! | `args` | has the arguments, and the help |
 //! | `start` | starts the controllers, the probes and the metrics, and decides readiness |
 //! | `election` | elects the replica that reconciles |
 //! | `controller` | runs the watches and the work queues |
@@ -63,6 +64,7 @@
 //! render the same observations.
 
 mod adoption;
+mod args;
 mod cached_object;
 mod change;
 mod collector;
@@ -87,4 +89,5 @@ mod selected_pods;
 mod start;
 mod work_queue;
 
+pub(super) use args::Args;
 pub(super) use start::run;

@@ -17,6 +17,7 @@ use kube::{Api, Client, api::PostParams};
 use tokio::{select, time::sleep};
 
 use super::{
+    Args,
     controller::Controller,
     crash_takeover,
     requests::Requests,
@@ -24,7 +25,7 @@ use super::{
 };
 use crate::{
     lock::random_below,
-    program::{cli::operator::Args, observe::connection::Connection, targets},
+    program::{observe::connection::Connection, targets},
     support::{backoff::backoff, mutex::lock},
 };
 

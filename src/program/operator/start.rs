@@ -12,6 +12,7 @@ use kube::Resource;
 use tokio::task::JoinSet;
 
 use super::{
+    Args,
     collector::StreamMetrics,
     context::{Context, FIELD_MANAGER},
     controller::{Controller, StopSignal},
@@ -24,7 +25,6 @@ use super::{
     requests::Requests,
 };
 use crate::program::{
-    cli::operator::Args,
     http,
     observe::{connection::Connection, lease::ObservedLease},
     process::{block_on, start_log, stop_signal},

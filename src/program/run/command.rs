@@ -30,6 +30,7 @@ use tokio::{
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{
+    Args,
     exit::{INTERRUPTED, LOST, OTHER_FAILURE, STALLED, code_of, is_interrupted, killed_by},
     label::Label,
     probe::Probe,
@@ -42,10 +43,7 @@ use crate::{
     Leadership,
     election::{Ending, StopReason},
     lock::{Clock, Moment, SystemClock},
-    program::{
-        cli::{inherit, run::Args},
-        targets,
-    },
+    program::{options::inherit, targets},
     support::log::emit,
 };
 

@@ -2,13 +2,11 @@
 
 use tokio::sync::watch;
 
+use super::Args;
 use crate::{
     Leadership,
     election::Permissions,
-    program::{
-        cli::run::Args,
-        label::{LabelTask, Labeler, Lead},
-    },
+    program::label::{LabelTask, Labeler, Lead},
 };
 
 /// The label of this Pod. Without `--label-leader`, nothing reads it.

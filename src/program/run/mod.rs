@@ -3,6 +3,7 @@
 //! Two processes watch over the command. This one holds the lock. A second one, the [`supervisor`], starts the command and knows until
 //! when the lock is valid. If either is killed or stopped, the other ends the command in time.
 
+mod args;
 mod command;
 pub(super) mod exit;
 mod label;
@@ -17,4 +18,5 @@ mod start;
 pub(super) mod supervisor;
 mod terminal;
 
+pub(super) use args::{Args, Supervise};
 pub(super) use start::run;

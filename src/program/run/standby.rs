@@ -9,10 +9,10 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
+    Args,
     exit::UNREACHABLE,
     signals::{Received, Signals},
 };
-use crate::program::cli::run::Args;
 use crate::{
     LeaderElector, Leadership, LockError,
     election::{Call, Ending, Permissions},

@@ -8,6 +8,7 @@ use tokio::{
 };
 
 use super::{
+    Args,
     command::run_command,
     exit::{LOST, OTHER_FAILURE, UNREACHABLE, USAGE},
     label::Label,
@@ -22,11 +23,10 @@ use crate::{
     election::{Ending, StopReason},
     lock::chain,
     program::{
-        cli::{run::Args, values::warn_of_typo},
         http::StandbysMetric,
         label::Labeler,
         print::note,
-        process::{block_on, start_log},
+        process::{block_on, start_log, warn_of_typo},
         readiness::Readiness,
         targets,
         usage::{is_usage, usage},

@@ -28,6 +28,7 @@ use tokio::{
 };
 
 use super::{
+    Supervise,
     exit::{LOST, NOT_FOUND, OTHER_FAILURE, code_of, is_interrupted, killed_by},
     processes,
     signals::{Received, Signals},
@@ -37,7 +38,6 @@ use super::{
 use crate::{
     lock::{Clock, Moment, SystemClock},
     program::{
-        cli::run::Supervise,
         print::note,
         process::{block_on, start_log},
         targets,

@@ -2,6 +2,7 @@
 //!
 //! | file | what it does |
 //! |---|---|
+//! | `args` | the arguments, and the help |
 //! | `start`, `routes` | start and stop the server, and list its routes |
 //! | `shutdown` | drains the clients, and decides which locks are still granted meanwhile |
 //! | `app` | the state that all requests share |
@@ -16,6 +17,7 @@
 //! | `guard` | the limits and the bearer token |
 
 mod app;
+mod args;
 mod compete;
 mod expiring;
 mod guard;
@@ -36,4 +38,5 @@ mod start;
 mod tests;
 mod work;
 
+pub(super) use args::Args;
 pub(super) use start::run;

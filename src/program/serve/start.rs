@@ -6,11 +6,10 @@ use axum_server::Control;
 use rustix::process::{Resource, getrlimit, setrlimit};
 use tokio::{select, time::sleep};
 
-use super::{app::App, guard::Guard, routes::routes, shutdown::STEP_TIMEOUT};
+use super::{Args, app::App, guard::Guard, routes::routes, shutdown::STEP_TIMEOUT};
 use crate::{
     StreamName,
     program::{
-        cli::serve::Args,
         http::serve_metrics_and_probes,
         label::Labeler,
         process::{block_on_threads, start_log, stop_signal},

@@ -1,13 +1,18 @@
 //! The arguments of `leasewarden operator`.
 
+#![allow(clippy::doc_markdown)] // --help prints these comments
+
 use std::{path::PathBuf, time::Duration};
 
-use super::config::{duration, ttl};
 use crate::{
     Ttl,
     crd::StatusPolicy,
     lease::{ConnectError, is_namespace},
-    program::{http::Address, log::Log},
+    program::{
+        http::Address,
+        log::Log,
+        options::config::{Cluster, duration, not_empty, ttl},
+    },
 };
 
 /// Run the operator, which lets `kubectl get csleaders` show who leads.
@@ -105,7 +110,6 @@ pub(crate) struct Args {
     /// Enable crash takeover and spec.paused in each namespace whose admin has granted the permissions for both, by binding this
     /// ClusterRole. That never applies to the operator's own namespace, kube-system or kube-node-lease. Default: no namespace can opt in.
     #[arg(long, env = "LEASEWARDEN_OPT_IN_ROLE", value_name = "NAME", value_parser = role)]
-    #[allow(clippy::doc_markdown)]
     pub(crate) opt_in_role: Option<String>,
 
     /// The operator's service account, to which a namespace binds that role.
@@ -128,7 +132,6 @@ pub(crate) struct Args {
     /// In this namespace, pause each stream whose ChangeStreamLeader has spec.paused. For several, repeat the option or separate them
     /// with commas. Default: none.
     #[arg(long, env = "LEASEWARDEN_PAUSE_NAMESPACE", value_name = "NAME", value_parser = namespace, value_delimiter = ',')]
-    #[allow(clippy::doc_markdown)]
     pub(crate) pause_namespace: Vec<String>,
 
     /// Let several replicas elect the one that writes. With =false, run only one replica.
@@ -137,7 +140,7 @@ pub(crate) struct Args {
 
     /// The namespace of the Lease for that election. Default: $POD_NAMESPACE, or else the namespace of the kubeconfig or the service
     /// account.
-    #[arg(long, env = "LEASEWARDEN_LEADER_ELECTION_NAMESPACE", value_name = "NAME", value_parser = super::config::not_empty)]
+    #[arg(long, env = "LEASEWARDEN_LEADER_ELECTION_NAMESPACE", value_name = "NAME", value_parser = not_empty)]
     pub(crate) leader_election_namespace: Option<String>,
 
     /// The name of the Lease for that election. It must be the same for all replicas.
@@ -195,7 +198,7 @@ pub(crate) struct Args {
     pub(crate) events: bool,
 
     #[command(flatten)]
-    pub(crate) cluster: super::config::Cluster,
+    pub(crate) cluster: Cluster,
 
     #[command(flatten)]
     pub(crate) log: Log,

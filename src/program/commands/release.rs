@@ -1,5 +1,7 @@
 //! `leasewarden release`: releases the lock of a crashed leader.
 
+mod prepared;
+
 use std::{
     error::Error,
     io::{self, IsTerminal, Write},
@@ -7,13 +9,13 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use super::store::Store;
+use self::prepared::Release;
 use crate::{
     StreamName,
     lock::explain_pause,
     program::{
+        options::store::Store,
         print::{is_confirmed, note, short},
-        release::Release,
         text::printable,
     },
 };

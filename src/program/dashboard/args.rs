@@ -1,7 +1,6 @@
 //! The arguments of `leasewarden dashboard`.
 
-use super::store::Store;
-use crate::program::http::Address;
+use crate::program::{http::Address, options::store::Store};
 
 /// Show who leads each stream, on a live page in your browser.
 ///

@@ -2,10 +2,12 @@
 
 use std::error::Error;
 
-use super::store::Store;
 use crate::{
     StreamName,
-    program::print::{note, step},
+    program::{
+        options::store::Store,
+        print::{note, step},
+    },
 };
 
 /// Check whether a fencing token belongs to the current leader.

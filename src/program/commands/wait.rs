@@ -4,11 +4,11 @@ use std::{error::Error, str::FromStr, time::Duration};
 
 use tokio::time::{Instant, sleep};
 
-use super::{config::duration, store::Store};
 use crate::{
     StreamName,
     program::{
         observe::{ObservedStream, Reader, work::State},
+        options::{config::duration, store::Store},
         print::{note, step},
         text::printable,
     },

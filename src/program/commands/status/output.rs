@@ -10,11 +10,11 @@ use std::{
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::table::Table;
 use crate::{
     crd::StatusPolicy,
     lock::is_endless_pause,
     program::{
+        commands::table::Table,
         observe::{Nodes, ObservedStream, Reader, observation::End, resource, work::State},
         print::{NONE, between, note, short},
         text::{printable, printable_lines},

@@ -1,7 +1,11 @@
 //! The arguments of `leasewarden doctor`.
 
-use super::{config::ttl, store::Store};
-use crate::{StreamName, Ttl};
+#![allow(clippy::doc_markdown)] // --help prints these comments
+
+use crate::{
+    StreamName, Ttl,
+    program::options::{config::ttl, store::Store},
+};
 
 /// Check your cluster or other store, and say what to do about each problem.
 ///

@@ -6,7 +6,12 @@ use tokio::time::Instant;
 
 use crate::{
     InstanceId, LeaseLockService, LockError, LockService, LockState, StreamName, Ttl,
-    program::{print::step, process::block_on, usage::usage},
+    program::{
+        options::config::{Cluster, not_empty},
+        print::step,
+        process::block_on,
+        usage::usage,
+    },
 };
 
 const STREAM: &str = "leasewarden-selftest";
@@ -31,11 +36,11 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 #[command(verbatim_doc_comment)]
 pub(crate) struct Args {
     /// The namespace of the Lease. Default: the namespace of the kubeconfig or the service account.
-    #[arg(long, short = 'n', env = "LEASEWARDEN_NAMESPACE", value_name = "NAME", value_parser = super::config::not_empty)]
+    #[arg(long, short = 'n', env = "LEASEWARDEN_NAMESPACE", value_name = "NAME", value_parser = not_empty)]
     namespace: Option<String>,
 
     #[command(flatten)]
-    cluster: super::config::Cluster,
+    cluster: Cluster,
 }
 
 pub(crate) fn run(args: Args) -> Result<(), Box<dyn Error>> {

@@ -100,7 +100,7 @@ impl Locks {
 }
 
 /// For options that choose a lock. A script may pass `--context "$CONTEXT"` without that variable, and the default would be another lock.
-pub(super) fn not_empty(text: &str) -> Result<String, &'static str> {
+pub(crate) fn not_empty(text: &str) -> Result<String, &'static str> {
     if text.is_empty() {
         return Err("it is empty. To use the default, leave the option out");
     }

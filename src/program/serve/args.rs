@@ -1,11 +1,13 @@
 //! The arguments of `leasewarden serve`.
 
+#![allow(clippy::doc_markdown, rustdoc::bare_urls)] // --help prints these comments
+
 use std::path::PathBuf;
 
-use super::store::Store;
 use crate::program::{
     http::{Address, listen::Listen},
     log::Log,
+    options::store::Store,
 };
 
 /// Serve leader election and locks over HTTP, for programs in any language.

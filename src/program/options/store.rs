@@ -7,14 +7,14 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-use super::{config::Locks, values::warn_of_typo};
+use super::config::Locks;
 use crate::{
     LeaseLockService, LockService, StreamName,
     program::{
         admin::{Admin, LockFile, RedisAdmin},
         observe::{LeaseReader, Reader, Selection},
         print::without_secrets,
-        process::warn,
+        process::{warn, warn_of_typo},
         targets,
         usage::usage,
     },
@@ -255,7 +255,7 @@ impl Store {
 }
 
 /// The value of an option, or the text in the file that `@FILE` names. `what` is for the error.
-pub(super) fn read_url(given: &str, what: &str) -> Result<String, Box<dyn Error>> {
+pub(crate) fn read_url(given: &str, what: &str) -> Result<String, Box<dyn Error>> {
     // Editors on Windows begin a file with a byte order mark.
     let trim = |text: &str| text.trim_start_matches('\u{feff}').trim().to_owned();
     let Some(file) = given.strip_prefix('@') else {

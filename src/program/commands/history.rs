@@ -2,12 +2,13 @@
 
 use std::error::Error;
 
-use super::{store::Store, table::Table};
+use super::table::Table;
 use crate::{
     StreamName,
     lock::WorkRecord,
     program::{
         observe::observation::Term,
+        options::store::Store,
         print::{NONE, between, note},
     },
 };

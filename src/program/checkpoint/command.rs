@@ -1,5 +1,7 @@
 //! `leasewarden checkpoint`: shows where a change stream is, and helps it past an error.
 
+#![allow(clippy::doc_markdown)] // --help prints these comments
+
 use std::{
     error::Error,
     io::{self, IsTerminal},
@@ -8,11 +10,11 @@ use std::{
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::store::read_url;
+use super::{Change, Checkpoint, Checkpoints, Letters, time_of};
 use crate::{
     StreamName,
     program::{
-        checkpoint::{Change, Checkpoint, Checkpoints, Letters, time_of},
+        options::store::read_url,
         print::{NONE, between, is_confirmed, note, step, without_secrets},
         usage::usage,
     },

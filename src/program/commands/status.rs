@@ -1,15 +1,15 @@
 //! `leasewarden status`: who leads each stream, and whether its work gets done.
 
+mod output;
+
 use std::error::Error;
 
-use super::{
-    output::{Output, Printer},
-    store::Store,
-};
+use self::output::{Output, Printer};
 use crate::{
     LockError, StreamName,
     program::{
         observe::{ObservedStream, Reader, Selection},
+        options::store::Store,
         print::note,
     },
 };

@@ -10,8 +10,12 @@ use std::{
 
 use tokio::time::{Instant, sleep};
 
-use super::{admin::Admin, observe::Reader};
-use crate::{LockError, LockState, StreamName, Ttl, lease::Abandoned, stores::StoredLock};
+use crate::{
+    LockError, LockState, StreamName, Ttl,
+    lease::Abandoned,
+    program::{admin::Admin, observe::Reader},
+    stores::StoredLock,
+};
 
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
 

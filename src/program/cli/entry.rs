@@ -10,21 +10,26 @@ use std::{
 
 use clap::{CommandFactory, FromArgMatches, error::ErrorKind};
 
-#[cfg(target_os = "linux")]
-use super::run;
-#[cfg(unix)]
-use super::serve;
 use super::{
-    cli::{
-        checkpoint, completion, control, crd, history, inherit,
-        parser::{Cli, Command, definition},
-        reference, release, selftest, status, values, verify, wait, who,
-    },
-    dashboard, doctor, operator, print,
-    process::block_on,
-    usage::{is_usage, missing_dashes, suggest_option, suggest_synonym, unavailable},
+    parser::{Cli, Command, definition},
+    reference, values,
 };
-use crate::lock::chain;
+#[cfg(target_os = "linux")]
+use crate::program::run;
+#[cfg(unix)]
+use crate::program::serve;
+use crate::{
+    lock::chain,
+    program::{
+        checkpoint,
+        commands::{completion, control, crd, history, release, selftest, status, verify, wait, who},
+        dashboard, doctor, operator,
+        options::inherit,
+        print,
+        process::block_on,
+        usage::{is_usage, missing_dashes, suggest_option, suggest_synonym, unavailable},
+    },
+};
 
 /// The exit code of clap for wrong usage. `run` has its own.
 const USAGE: u8 = 2;
@@ -32,7 +37,7 @@ const USAGE: u8 = 2;
 /// Runs the program with the process's arguments.
 pub fn main() -> ExitCode {
     #[cfg(all(target_os = "linux", target_env = "gnu", target_feature = "crt-static"))]
-    super::name_service::use_builtin();
+    crate::program::name_service::use_builtin();
     crate::election::exit::never_wait();
     let args: Vec<_> = std::env::args_os().collect();
     let program = args.first().and_then(|program| Path::new(program).file_stem());

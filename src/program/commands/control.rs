@@ -4,12 +4,12 @@ use std::{error::Error, io, time::Duration};
 
 use tokio::{select, time::sleep};
 
-use super::{config::duration, store::Store};
 use crate::{
     InstanceId, StreamName, Ttl,
     lock::{InvalidInput, pause_holder},
     placement::commands::Command,
     program::{
+        options::{config::duration, store::Store},
         print::{note, short, step},
         process::stop_signal,
     },
@@ -115,7 +115,6 @@ pub(crate) struct Resume {
 
     /// Also end a pause that comes from spec.paused of a ChangeStreamLeader. Use this only if no operator runs.
     #[arg(long)]
-    #[allow(clippy::doc_markdown)]
     force: bool,
 
     #[command(flatten)]

@@ -1,15 +1,20 @@
 //! The arguments of `leasewarden run`, and of its supervisor.
 
+#![allow(clippy::doc_markdown, rustdoc::bare_urls)] // --help prints these comments
+
 use std::{ffi::OsString, path::PathBuf, time::Duration};
 
-use super::{
-    config::{duration, ttl},
-    store::Store,
-};
 use crate::{
     StreamName, Ttl,
     election::check_watchdog,
-    program::{http::Address, log::Log},
+    program::{
+        http::Address,
+        log::Log,
+        options::{
+            config::{duration, ttl},
+            store::Store,
+        },
+    },
 };
 
 /// Run a command only while this replica is the leader.
