@@ -6,6 +6,8 @@ use std::{
     time::Duration,
 };
 
+use anyhow::Context;
+
 use crate::program::text::printable;
 
 /// Shown in a table if there is no value, as in kubectl.
@@ -22,11 +24,11 @@ pub(crate) fn note(text: impl Display) {
 }
 
 /// Asks a question on standard error. Only a yes counts.
-pub(crate) fn is_confirmed(question: &str) -> Result<bool, String> {
+pub(crate) fn is_confirmed(question: &str) -> anyhow::Result<bool> {
     let mut answer = String::new();
     write!(io::stderr(), "{question} [y/N] ")
         .and_then(|()| io::stdin().read_line(&mut answer))
-        .map_err(|error| format!("cannot ask for confirmation: {error}"))?;
+        .context("cannot ask for confirmation")?;
     Ok(["y", "yes"].contains(&answer.trim().to_lowercase().as_str()))
 }
 

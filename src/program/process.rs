@@ -1,7 +1,6 @@
 //! Process setup that the subcommands share: the Tokio runtime, the stop signals and the log.
 
 use std::{
-    error::Error,
     fmt,
     io::{self, IsTerminal, Write},
 };
@@ -23,9 +22,7 @@ use super::{
 };
 
 /// Runs a subcommand on this thread alone. Each further thread would cost memory, because the allocator keeps a pool for it.
-pub(crate) fn block_on<T>(
-    command: impl Future<Output = Result<T, Box<dyn Error>>>,
-) -> Result<T, Box<dyn Error>> {
+pub(crate) fn block_on<T>(command: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
     Builder::new_current_thread()
         .enable_all()
         .build()?
@@ -33,9 +30,7 @@ pub(crate) fn block_on<T>(
 }
 
 /// Like [`block_on`], but the tasks that it spawns run on threads of their own, one for each processor.
-pub(crate) fn block_on_threads<T>(
-    command: impl Future<Output = Result<T, Box<dyn Error>>>,
-) -> Result<T, Box<dyn Error>> {
+pub(crate) fn block_on_threads<T>(command: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
     Builder::new_multi_thread()
         .enable_all()
         .build()?
@@ -62,7 +57,7 @@ pub(crate) fn stop_signal() -> io::Result<impl Future<Output = ()> + Send> {
 }
 
 /// Starts the log: text for people, or JSON for machines. It goes to standard error.
-pub(crate) fn start_log(options: &Log) -> Result<(), Box<dyn Error>> {
+pub(crate) fn start_log(options: &Log) -> anyhow::Result<()> {
     // `EnvFilter` would parse a misspelled level as the name of a target, and log nothing.
     let is_level = options.log.parse::<LevelFilter>().is_ok() || options.log.is_empty();
     if !is_level && !options.log.contains('=') {
@@ -92,7 +87,7 @@ pub(crate) fn start_log(options: &Log) -> Result<(), Box<dyn Error>> {
             .with_current_span(false)
             .try_init(),
     }
-    .map_err(|e| e.to_string().into())
+    .map_err(anyhow::Error::from_boxed)
 }
 
 /// Logs a warning, or prints it if the subcommand has no log.

@@ -1,6 +1,6 @@
 //! Wrong usage that clap does not find or explain. It has an exit code of its own, so that nobody takes it for an outage.
 
-use std::{error::Error, ffi::OsString, fmt::Display};
+use std::{ffi::OsString, fmt::Display};
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
@@ -15,11 +15,11 @@ use crate::{
 #[error("{0}")]
 struct UsageError(String);
 
-pub(crate) fn usage(problem: impl Display) -> Box<dyn Error> {
+pub(crate) fn usage(problem: impl Display) -> anyhow::Error {
     UsageError(problem.to_string()).into()
 }
 
-pub(crate) fn is_usage(error: &(dyn Error + 'static)) -> bool {
+pub(crate) fn is_usage(error: &anyhow::Error) -> bool {
     error.is::<UsageError>()
         || matches!(
             error.downcast_ref(),

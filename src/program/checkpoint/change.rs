@@ -1,5 +1,6 @@
 //! The four changes of a checkpoint: the update of each, and what the user should know before it is written.
 
+use anyhow::{Context, bail};
 use mongodb::bson::{Bson, Document, doc};
 
 use super::{Checkpoint, time_of};
@@ -29,16 +30,16 @@ enum IfMoved {
 
 impl Change {
     /// Moves the position past the event, the drop or the rename that blocks the stream.
-    pub(crate) fn skip(checkpoint: &Checkpoint) -> Result<Self, &'static str> {
-        let error = checkpoint.last_error().ok_or(
+    pub(crate) fn skip(checkpoint: &Checkpoint) -> anyhow::Result<Self> {
+        let error = checkpoint.last_error().context(
             "nothing to skip: no follower has recorded an error. A handler that hangs or crashes its process records none, so give it a timeout",
         )?;
         if !error.blocks {
-            return Err("nothing to skip: the stream has gone on since its last error");
+            bail!("nothing to skip: the stream has gone on since its last error");
         }
-        let position = error
-            .skip_to
-            .ok_or("nothing to skip: no event has caused the last error. Follow the advice in that error")?;
+        let position = error.skip_to.context(
+            "nothing to skip: no event has caused the last error. Follow the advice in that error",
+        )?;
         let warning = match error.event {
             Some(event) => format!("this event will never be handled: {event}"),
             None => "the documents of the dropped or renamed collection went without delete events, so your results may still have them. \

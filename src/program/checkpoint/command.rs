@@ -2,11 +2,9 @@
 
 #![allow(clippy::doc_markdown)] // --help prints these comments
 
-use std::{
-    error::Error,
-    io::{self, IsTerminal},
-};
+use std::io::{self, IsTerminal};
 
+use anyhow::bail;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
@@ -95,7 +93,7 @@ enum Output {
 }
 
 impl Args {
-    fn url(&self) -> Result<String, Box<dyn Error>> {
+    fn url(&self) -> anyhow::Result<String> {
         if let Some(given) = &self.mongodb {
             return read_url(given, "the URL of --mongodb");
         }
@@ -112,11 +110,7 @@ impl Args {
         !(self.skip || self.from_now || self.rebuild || self.keep_position)
     }
 
-    async fn change(
-        &self,
-        database: &Checkpoints,
-        shown: &Checkpoint,
-    ) -> Result<Option<Change>, Box<dyn Error>> {
+    async fn change(&self, database: &Checkpoints, shown: &Checkpoint) -> anyhow::Result<Option<Change>> {
         Ok(if self.skip {
             Some(Change::skip(shown)?)
         } else if self.from_now {
@@ -134,7 +128,7 @@ impl Args {
     }
 }
 
-pub(crate) async fn run(args: Args) -> Result<(), Box<dyn Error>> {
+pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     let url = args.url()?;
     let database = Checkpoints::new(&url).map_err(usage)?;
     let (place, now) = (without_secrets(&url), database.now().await?);
@@ -143,7 +137,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Box<dyn Error>> {
     // Show dead letters even without a checkpoint, because they may be kept in a database of their own.
     let has_letters = letters.as_ref().is_ok_and(|letters| letters.count > 0);
     if checkpoint.is_none() && !(has_letters && args.only_shows()) {
-        return Err(database.explain_missing(&args.stream).await?.into());
+        bail!(database.explain_missing(&args.stream).await?);
     }
     if args.output == Output::Text {
         let mut lines = vec![
@@ -184,12 +178,14 @@ pub(crate) async fn run(args: Args) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-fn confirm(question: &str) -> Result<(), String> {
+fn confirm(question: &str) -> anyhow::Result<()> {
     if !io::stdin().is_terminal() {
-        return Err("cannot ask for confirmation, because standard input is not a terminal. If you are sure, add --yes".to_owned());
+        bail!(
+            "cannot ask for confirmation, because standard input is not a terminal. If you are sure, add --yes"
+        );
     }
     if !is_confirmed(question)? {
-        return Err("nothing was changed, because you did not confirm it".to_owned());
+        bail!("nothing was changed, because you did not confirm it");
     }
     Ok(())
 }

@@ -1,8 +1,9 @@
 //! The requests to MongoDB. They use the connection of the lock store, which has time limits, reads and writes with a majority, and keeps
 //! passwords out of its errors.
 
-use std::{error::Error, time::Duration};
+use std::time::Duration;
 
+use anyhow::{Context, bail};
 use futures_util::TryStreamExt;
 use jiff::Timestamp;
 use mongodb::{
@@ -40,12 +41,12 @@ pub(crate) struct Checkpoints {
 
 impl Checkpoints {
     /// Sets up the connection, but sends no request yet.
-    pub(crate) fn new(url: &str) -> Result<Self, Box<dyn Error>> {
+    pub(crate) fn new(url: &str) -> anyhow::Result<Self> {
         // Discard the warnings about the URL's options for reads and writes. The URL is usually the follower's, so they are not for us.
         let server = MongoLockService::with_warnings(url, |_| {})?;
         let database = server
             .database()
-            .ok_or("the URL names no database. Write mongodb://HOST/DATABASE")?
+            .context("the URL names no database. Write mongodb://HOST/DATABASE")?
             .to_owned();
         Ok(Self { server, database })
     }
@@ -61,7 +62,7 @@ impl Checkpoints {
     }
 
     /// The server's time.
-    pub(crate) async fn now(&self) -> Result<Timestamp, Box<dyn Error>> {
+    pub(crate) async fn now(&self) -> anyhow::Result<Timestamp> {
         Ok(self.server.now().await?.try_into()?)
     }
 
@@ -113,7 +114,7 @@ impl Checkpoints {
     }
 
     /// The position of a change stream that begins now.
-    pub(crate) async fn current_position(&self) -> Result<Document, Box<dyn Error>> {
+    pub(crate) async fn current_position(&self) -> anyhow::Result<Document> {
         let watch = self.server.connection.call(|store| async {
             // Ask for an empty batch, because only then does the server tell the position before the first event.
             match store.database.watch().batch_size(0).await {
@@ -128,25 +129,23 @@ impl Checkpoints {
                 Err(error) => Err(error),
             }
         });
-        Ok(serialize_to_document(&watch.await??)?)
+        Ok(serialize_to_document(&watch.await?.map_err(anyhow::Error::msg)?)?)
     }
 
     /// Writes the change, unless it no longer fits the checkpoint. Returns the new checkpoint.
-    pub(crate) async fn write(
-        &self,
-        read: Checkpoint,
-        change: &Change,
-    ) -> Result<Checkpoint, Box<dyn Error>> {
+    pub(crate) async fn write(&self, read: Checkpoint, change: &Change) -> anyhow::Result<Checkpoint> {
         for (filter, update) in change.writes(&read) {
             if let Some(document) = self.update(&filter, &update).await? {
                 return Ok(Checkpoint { document, ..read });
             }
         }
-        Err("nothing was changed, because the position has moved since it was shown. The stream may work again, so look at it again".into())
+        bail!(
+            "nothing was changed, because the position has moved since it was shown. The stream may work again, so look at it again"
+        )
     }
 
     /// Returns the new document, or `None` if the filter does not match.
-    async fn update(&self, filter: &Document, update: &Document) -> Result<Option<Document>, Box<dyn Error>> {
+    async fn update(&self, filter: &Document, update: &Document) -> anyhow::Result<Option<Document>> {
         for _ in 0..WRITE_ATTEMPTS {
             let write = self.call(async |all| {
                 let update = all.find_one_and_update(filter.clone(), update.clone());
@@ -163,17 +162,15 @@ impl Checkpoints {
                         .await?;
                 }
                 Err(LockError::Unknown(why)) => {
-                    return Err(format!(
-                        "{why}. The change may have been written, so look at the checkpoint again"
-                    )
-                    .into());
+                    bail!("{why}. The change may have been written, so look at the checkpoint again");
                 }
-                Err(error) => return Err(error.into()),
+                Err(error) => bail!(error),
             }
         }
-        Err("nothing was changed, because an open transaction blocks the checkpoint. To end it, log in as the same user as the follower. \
+        bail!(
+            "nothing was changed, because an open transaction blocks the checkpoint. To end it, log in as the same user as the follower. \
              Or stop the follower, and try again after a minute"
-            .into())
+        )
     }
 }
 

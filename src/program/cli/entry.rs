@@ -1,7 +1,6 @@
 //! Starts the subcommand that the arguments name, and turns its result into an exit code.
 
 use std::{
-    error::Error,
     ffi::OsString,
     io::{self, Write},
     path::Path,
@@ -113,7 +112,7 @@ fn explain(mut error: clap::Error, command: &clap::Command, args: &[OsString]) -
     ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(USAGE))
 }
 
-fn version() -> Result<(), Box<dyn Error>> {
+fn version() -> anyhow::Result<()> {
     io::stdout().write_all(Cli::command().render_version().as_bytes())?;
     Ok(())
 }
@@ -127,7 +126,7 @@ fn answer(yes: bool) -> ExitCode {
 }
 
 /// Prints the error, if there is one.
-fn exit_code(result: Result<ExitCode, Box<dyn Error>>, on_error: u8) -> ExitCode {
+fn exit_code(result: anyhow::Result<ExitCode>, on_error: u8) -> ExitCode {
     let is_closed = |error: &io::Error| error.kind() == io::ErrorKind::BrokenPipe;
     match result {
         Ok(code) => code,
@@ -135,7 +134,7 @@ fn exit_code(result: Result<ExitCode, Box<dyn Error>>, on_error: u8) -> ExitCode
         Err(error) if error.downcast_ref().is_some_and(is_closed) => ExitCode::SUCCESS,
         Err(error) => {
             print::note(chain(&*error));
-            ExitCode::from(if is_usage(&*error) { USAGE } else { on_error })
+            ExitCode::from(if is_usage(&error) { USAGE } else { on_error })
         }
     }
 }

@@ -3,7 +3,6 @@
 //! Options that many subcommands share stand once, and each subcommand names those that it takes.
 
 use std::{
-    error::Error,
     fmt::Write as _,
     io::{self, Write},
 };
@@ -36,7 +35,7 @@ Each command says which of these it takes. All commands also take `-h` or `--hel
 
 ";
 
-pub(crate) fn run(command: Command) -> Result<(), Box<dyn Error>> {
+pub(crate) fn run(command: Command) -> anyhow::Result<()> {
     io::stdout().write_all(page(command).as_bytes())?;
     Ok(())
 }

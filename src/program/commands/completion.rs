@@ -1,7 +1,6 @@
 //! `leasewarden completion`: completes commands and options in a shell, and after `kubectl leasewarden`.
 
 use std::{
-    error::Error,
     ffi::OsString,
     io::{self, Write},
 };
@@ -34,7 +33,7 @@ pub(crate) struct Args {
     shell: Shell,
 }
 
-pub(crate) fn run(args: &Args, mut command: clap::Command) -> Result<(), Box<dyn Error>> {
+pub(crate) fn run(args: &Args, mut command: clap::Command) -> anyhow::Result<()> {
     // Generate into a buffer, because `generate` panics if it writes to a closed standard output.
     let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut command, "leasewarden", &mut script);
@@ -44,7 +43,7 @@ pub(crate) fn run(args: &Args, mut command: clap::Command) -> Result<(), Box<dyn
 
 /// Prints the completions of the last argument, in the format that kubectl expects from its plugins. The first argument is the name of the
 /// program.
-pub(crate) fn for_kubectl(mut command: clap::Command, args: Vec<OsString>) -> Result<(), Box<dyn Error>> {
+pub(crate) fn for_kubectl(mut command: clap::Command, args: Vec<OsString>) -> anyhow::Result<()> {
     let last = args.len().saturating_sub(1);
     let wants_options = args[last].to_string_lossy().starts_with('-');
     let mut out = io::stdout().lock();

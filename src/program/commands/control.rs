@@ -1,7 +1,8 @@
 //! `leasewarden transfer`, `pause` and `resume`.
 
-use std::{error::Error, io, time::Duration};
+use std::{io, time::Duration};
 
+use anyhow::bail;
 use tokio::{select, time::sleep};
 
 use crate::{
@@ -121,7 +122,7 @@ pub(crate) struct Resume {
     store: Store,
 }
 
-pub(crate) async fn transfer(args: Transfer) -> Result<(), Box<dyn Error>> {
+pub(crate) async fn transfer(args: Transfer) -> anyhow::Result<()> {
     let command = command(&args.store, args.stream).await?;
     let leader = command
         .transfer(args.to.as_deref(), give_up(args.timeout)?, note)
@@ -129,24 +130,21 @@ pub(crate) async fn transfer(args: Transfer) -> Result<(), Box<dyn Error>> {
     Ok(step(&leader.holder)?)
 }
 
-pub(crate) async fn pause(args: Pause) -> Result<(), Box<dyn Error>> {
+pub(crate) async fn pause(args: Pause) -> anyhow::Result<()> {
     let (locks, leases) = args.store.connect_for(&args.stream, args.allow_unknown).await?;
     let command = Command::for_any_stream(locks, args.stream.clone(), &user()).await?;
     if !args.allow_unknown && !command.is_known().await? {
         let unknown = command.unknown_stream();
-        return Err(
-            format!("{unknown}. If it has not run yet, or not for a long time, add --allow-unknown").into(),
-        );
+        bail!("{unknown}. If it has not run yet, or not for a long time, add --allow-unknown");
     }
     if let Some(leases) = leases.filter(|_| !args.allow_unknown)
         && leases.get(&args.stream).await?.is_foreign()
     {
-        return Err(format!(
+        bail!(
             "{} is the Lease of another tool, whose leader does not stop on request. To take the Lease as soon as it is free, and to label \
              it as Leasewarden's, add --allow-unknown",
             args.stream
-        )
-        .into());
+        );
     }
     let length = args.length.unwrap_or(Ttl::MAX);
     command
@@ -158,7 +156,7 @@ pub(crate) async fn pause(args: Pause) -> Result<(), Box<dyn Error>> {
     Ok(step(&format!("{} is paused {end}", args.stream))?)
 }
 
-pub(crate) async fn resume(args: Resume) -> Result<(), Box<dyn Error>> {
+pub(crate) async fn resume(args: Resume) -> anyhow::Result<()> {
     let ended = command(&args.store, args.stream.clone())
         .await?
         .resume(args.force)
@@ -180,7 +178,7 @@ fn length(text: &str) -> Result<Ttl, String> {
     length.ok_or_else(|| "a pause must last from 1s to 68 years".to_owned())
 }
 
-async fn command(store: &Store, stream: StreamName) -> Result<Command, Box<dyn Error>> {
+async fn command(store: &Store, stream: StreamName) -> anyhow::Result<Command> {
     Ok(Command::new(store.connect_for(&stream, false).await?.0, stream, &user()).await?)
 }
 

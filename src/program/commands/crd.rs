@@ -2,7 +2,7 @@
 //!
 //! `crds/changestreamleaders.leasewarden.dev.yaml` has the same content. A test compares them.
 
-use std::{error::Error, io::Write};
+use std::io::Write;
 
 const HEADER: &str = "\
 # The CRD of the operator. `leasewarden crd` prints it. `kubectl get csleaders` then shows the leader of each stream.
@@ -17,12 +17,12 @@ const HEADER: &str = "\
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {}
 
-pub(crate) fn run(_: &Args) -> Result<(), Box<dyn Error>> {
+pub(crate) fn run(_: &Args) -> anyhow::Result<()> {
     std::io::stdout().write_all(yaml()?.as_bytes())?;
     Ok(())
 }
 
-fn yaml() -> Result<String, Box<dyn Error>> {
+fn yaml() -> anyhow::Result<String> {
     Ok(format!(
         "{HEADER}{}\n",
         serde_saphyr::to_string(&crate::crd::definition())?

@@ -1,6 +1,6 @@
 //! `leasewarden history`: who led a stream, and why each leadership ended.
 
-use std::error::Error;
+use anyhow::Context;
 
 use super::table::Table;
 use crate::{
@@ -55,9 +55,9 @@ pub(crate) struct Args {
     store: Store,
 }
 
-pub(crate) async fn run(args: Args) -> Result<(), Box<dyn Error>> {
+pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     let streams = args.store.streams(Some(&args.stream)).await?;
-    let leases = streams.leases().ok_or(
+    let leases = streams.leases().context(
         "history needs Leases and the operator, because other stores keep no earlier leaders. `leasewarden status --watch` prints each \
          change from now on",
     )?;

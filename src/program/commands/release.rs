@@ -3,11 +3,12 @@
 mod prepared;
 
 use std::{
-    error::Error,
     io::{self, IsTerminal, Write},
     ops::ControlFlow,
     time::{Duration, SystemTime},
 };
+
+use anyhow::bail;
 
 use self::prepared::Release;
 use crate::{
@@ -64,11 +65,12 @@ pub(crate) struct Args {
     store: Store,
 }
 
-pub(crate) async fn run(args: Args) -> Result<(), Box<dyn Error>> {
+pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     if !args.yes && !io::stdin().is_terminal() {
-        return Err("cannot ask for confirmation, because standard input is not a terminal. If you are sure that the leader no longer \
+        bail!(
+            "cannot ask for confirmation, because standard input is not a terminal. If you are sure that the leader no longer \
                     runs, add --yes"
-            .into());
+        );
     }
     let streams = args.store.own_streams(Some(&args.stream)).await?;
     streams.unused().into_iter().for_each(note);
@@ -77,7 +79,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Box<dyn Error>> {
         .holder()
         .and_then(|holder| explain_pause("the stream", holder))
     {
-        return Err(text.into());
+        bail!(text);
     }
     let never_renews = stream
         .work
@@ -94,11 +96,10 @@ pub(crate) async fn run(args: Args) -> Result<(), Box<dyn Error>> {
         } else {
             "belongs to another tool, which may renew only just before the expiry, so no check can tell whether it still runs"
         };
-        return Err(format!(
+        bail!(
             "{} {problem}. If you are sure that it does not, use --force",
             printable(holder)
-        )
-        .into());
+        );
     }
     let (mut is_told, mut too_long) = (false, None);
     let wait = |holder: &str, left: Duration| {
@@ -123,9 +124,9 @@ pub(crate) async fn run(args: Args) -> Result<(), Box<dyn Error>> {
     };
     let holder = printable(release.holder());
     if let Some(check) = too_long {
-        return Err(format!(
+        bail!(
             "it would take {check} to check whether {holder} still renews the lock. If you are sure that it no longer runs, use --force"
-        ).into());
+        );
     }
     let doubt = if args.force {
         "was not checked, so".to_owned()
@@ -151,7 +152,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Box<dyn Error>> {
         format!("Are you sure that {holder} no longer runs?")
     };
     if !args.yes && !is_confirmed(&question)? {
-        return Err("the lock was not released, because you did not confirm it".into());
+        bail!("the lock was not released, because you did not confirm it");
     }
     release.write().await?;
     writeln!(io::stdout(), "released the lock of {holder}")?;

@@ -1,7 +1,8 @@
 //! `leasewarden selftest`: acquires, reads and releases a lock, with the permissions of the user or service account that runs it.
 
-use std::{error::Error, time::Duration};
+use std::time::Duration;
 
+use anyhow::{Context, bail};
 use tokio::time::Instant;
 
 use crate::{
@@ -43,7 +44,7 @@ pub(crate) struct Args {
     cluster: Cluster,
 }
 
-pub(crate) fn run(args: Args) -> Result<(), Box<dyn Error>> {
+pub(crate) fn run(args: Args) -> anyhow::Result<()> {
     if std::env::var("LEASEWARDEN_STORE").is_ok_and(|store| store.trim() != "kubernetes") {
         return Err(usage(
             "LEASEWARDEN_STORE is set, but selftest works only with Leases. Unset it, or use `leasewarden doctor`",
@@ -59,26 +60,23 @@ pub(crate) fn run(args: Args) -> Result<(), Box<dyn Error>> {
     })
 }
 
-async fn steps(locks: &LeaseLockService, namespace: &str) -> Result<(), Box<dyn Error>> {
+async fn steps(locks: &LeaseLockService, namespace: &str) -> anyhow::Result<()> {
     let stream = StreamName::new(STREAM)?;
     let me = InstanceId::unique(STREAM)?;
     let begun = Instant::now();
     let grant = loop {
         let problem = match locks.try_acquire(&stream, &me, Ttl::DEFAULT).await {
             Ok(grant) => break grant,
-            Err(error @ LockError::ActionRequired(_)) => return Err(error.into()),
+            Err(error @ LockError::ActionRequired(_)) => bail!(error),
             Err(error) => error,
         };
         if begun.elapsed() > TIMEOUT {
-            return Err(format!(
-                "could not acquire Lease {namespace}/{STREAM} within {TIMEOUT:?}: {problem}"
-            )
-            .into());
+            bail!("could not acquire Lease {namespace}/{STREAM} within {TIMEOUT:?}: {problem}");
         }
         step(&format!("waiting: {problem}"))?;
         tokio::time::sleep(RETRY_INTERVAL).await;
     };
-    let token = grant.token.ok_or("the lock has no fencing token")?;
+    let token = grant.token.context("the lock has no fencing token")?;
     step(&format!(
         "acquired Lease {namespace}/{STREAM} with fencing token {token}"
     ))?;
@@ -86,7 +84,7 @@ async fn steps(locks: &LeaseLockService, namespace: &str) -> Result<(), Box<dyn 
     let state = locks.lock_state(&stream).await?;
     let shows_it = |state: &LockState| state.holder == me.as_str() && state.token == Some(token);
     if !state.as_ref().is_some_and(shows_it) {
-        return Err(format!("acquired the lock, but the Lease shows {state:?}").into());
+        bail!("acquired the lock, but the Lease shows {state:?}");
     }
     step(&format!("read it: held by {me}"))?;
 

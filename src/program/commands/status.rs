@@ -2,7 +2,7 @@
 
 mod output;
 
-use std::error::Error;
+use anyhow::{bail, ensure};
 
 use self::output::{Output, Printer};
 use crate::{
@@ -74,7 +74,7 @@ pub(crate) struct Args {
     store: Store,
 }
 
-pub(crate) async fn run(args: Args) -> Result<(), Box<dyn Error>> {
+pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     let everywhere = args.all_namespaces;
     let is_named = args.stream.is_some();
     let selection = Selection {
@@ -105,7 +105,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Box<dyn Error>> {
             }
         }
         (Some(row), None) if is_named && !args.watch && !row.exists() => {
-            return Err(why_empty(&streams, &selection).await.into());
+            bail!(why_empty(&streams, &selection).await);
         }
         (Some(_), None) => streams.unused().into_iter().for_each(note),
     }
@@ -130,13 +130,9 @@ pub(crate) async fn run(args: Args) -> Result<(), Box<dyn Error>> {
         printer.print_list(&rows).await?;
         // Fail if the named stream has no leader, even if it has a row for its failures. Scripts rely on this exit code.
         if is_named && rows.iter().all(|row| row.leader().is_none()) {
+            ensure!(!rows.is_empty(), NO_LEADER);
             // If there is a row, the store is the right one, so omit the advice on --store. The stream may be a job between two runs.
-            return Err(if rows.is_empty() {
-                NO_LEADER
-            } else {
-                "found no leader at the moment"
-            }
-            .into());
+            bail!("found no leader at the moment");
         }
         Ok(())
     }

@@ -1,7 +1,5 @@
 //! `leasewarden verify`: whether a fencing token belongs to the current leader.
 
-use std::error::Error;
-
 use crate::{
     StreamName,
     program::{
@@ -39,7 +37,7 @@ pub(crate) struct Args {
 }
 
 /// Returns whether the token is valid.
-pub(crate) async fn run(args: Args) -> Result<bool, Box<dyn Error>> {
+pub(crate) async fn run(args: Args) -> anyhow::Result<bool> {
     let streams = args.store.streams(Some(&args.stream)).await?;
     let stream = streams.get(&args.stream).await?;
     let token = args.token;

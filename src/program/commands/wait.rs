@@ -1,7 +1,8 @@
 //! `leasewarden wait`: waits until a stream works, has a leader, or has none.
 
-use std::{error::Error, str::FromStr, time::Duration};
+use std::{str::FromStr, time::Duration};
 
+use anyhow::bail;
 use tokio::time::{Instant, sleep};
 
 use crate::{
@@ -109,7 +110,7 @@ impl Goal {
 }
 
 /// Returns whether the stream reached the goal before the timeout.
-pub(crate) async fn run(args: Args) -> Result<bool, Box<dyn Error>> {
+pub(crate) async fn run(args: Args) -> anyhow::Result<bool> {
     let streams = args.store.streams(Some(&args.stream)).await?;
     let begun = Instant::now();
     let mut has_answered = false;
@@ -148,7 +149,7 @@ pub(crate) async fn run(args: Args) -> Result<bool, Box<dyn Error>> {
             }
             // Keep polling if the store has answered before, because it may be restarting.
             Err(_) if has_answered && !is_over => {}
-            Err(error) => return Err(error.into()),
+            Err(error) => bail!(error),
         }
         sleep(POLL_INTERVAL.min(args.timeout.saturating_sub(begun.elapsed()))).await;
     }

@@ -1,7 +1,5 @@
 //! `leasewarden who`: the leader of a stream, for scripts.
 
-use std::error::Error;
-
 use crate::{
     StreamName,
     program::{
@@ -29,7 +27,7 @@ pub(crate) struct Args {
 }
 
 /// Returns whether a replica leads.
-pub(crate) async fn run(args: Args) -> Result<bool, Box<dyn Error>> {
+pub(crate) async fn run(args: Args) -> anyhow::Result<bool> {
     let streams = args.store.streams(Some(&args.stream)).await?;
     let stream = streams.get(&args.stream).await?;
     match stream.working_holder() {

@@ -1,9 +1,6 @@
 //! Starts the dashboard, and describes its store for the page.
 
-use std::{
-    error::Error,
-    io::{self, Write},
-};
+use std::io::{self, Write};
 
 use tokio::sync::watch;
 
@@ -25,7 +22,7 @@ use crate::{
 const SECRET_STORE: &str = "--store=\"${LEASEWARDEN_STORE:?set it to the URL of the store}\"";
 
 /// Returns only if it cannot start, or if the store refuses the first read.
-pub(crate) fn run(args: &Args, is_plugin: bool) -> Result<(), Box<dyn Error>> {
+pub(crate) fn run(args: &Args, is_plugin: bool) -> anyhow::Result<()> {
     if !args.listen.is_loopback() {
         return Err(usage(format!(
             "anybody who can connect to {} could read your streams. Listen on 127.0.0.1. To see the page on another machine, forward the \

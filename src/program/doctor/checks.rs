@@ -1,6 +1,6 @@
 //! Runs the checks and prints their findings. The checks of the cluster as a whole are here too.
 
-use std::{error::Error, time::Duration};
+use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::admissionregistration::v1::{ValidatingWebhook, ValidatingWebhookConfiguration};
@@ -38,7 +38,7 @@ const OPERATOR_MINOR: u32 = 32;
 const UNREACHABLE: &str = "Does `kubectl get leases` work? If not, check that the cluster runs, and check your context, login and network";
 
 /// Returns whether there is nothing to fix.
-pub(crate) async fn run(args: Args) -> Result<bool, Box<dyn Error>> {
+pub(crate) async fn run(args: Args) -> anyhow::Result<bool> {
     let mut is_fine = true;
     let mut report = |findings: Vec<Finding>| {
         findings.into_iter().try_for_each(|finding| {

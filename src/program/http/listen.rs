@@ -13,6 +13,7 @@ use std::{
     str::FromStr,
 };
 
+use anyhow::anyhow;
 use axum::Router;
 use axum_server::{Control, Handle, Server, accept::Accept};
 use tokio::{
@@ -65,7 +66,7 @@ impl Listen {
     }
 
     /// Starts to serve `routes`, until `control` stops the server.
-    pub(crate) async fn serve(&self, routes: Router, control: Control) -> Result<JoinHandle<()>, String> {
+    pub(crate) async fn serve(&self, routes: Router, control: Control) -> anyhow::Result<JoinHandle<()>> {
         Ok(match self {
             Self::Tcp(address) => {
                 let listener = address.listen("locks", "--listen").await?;
@@ -75,7 +76,7 @@ impl Listen {
             }
             Self::Unix(path) => {
                 let listener = bind(path).map_err(|error| {
-                    format!("cannot listen on {self}: {error}. Choose another path with --listen")
+                    anyhow!("cannot listen on {self}: {error}. Choose another path with --listen")
                 })?;
                 tracing::info!(target: targets::SERVE_LISTEN, address = %self, pages = "locks", "serving");
                 let server = Server::<UnixAddr>::from_listener(listener);

@@ -15,7 +15,7 @@ const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset
 ///
 /// # Errors
 /// The address cannot be used.
-pub(crate) async fn serve_metrics_and_probes(address: &Address, routes: Router) -> Result<(), String> {
+pub(crate) async fn serve_metrics_and_probes(address: &Address, routes: Router) -> anyhow::Result<()> {
     let listener = address
         .listen("metrics and probes", "--metrics-bind-address")
         .await?;

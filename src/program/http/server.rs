@@ -2,6 +2,7 @@
 
 use std::{net::SocketAddr, path::PathBuf};
 
+use anyhow::anyhow;
 use axum::{Router, middleware::from_fn_with_state};
 use axum_server::{Server, accept::Accept, tls_rustls::RustlsAcceptor};
 use kube::Client;
@@ -15,9 +16,9 @@ use crate::{
 
 impl Address {
     /// Starts to listen. `purpose` is for the log. `option` is the command-line option that sets this address, for the error message.
-    pub(crate) async fn listen(&self, purpose: &str, option: &str) -> Result<TcpListener, String> {
+    pub(crate) async fn listen(&self, purpose: &str, option: &str) -> anyhow::Result<TcpListener> {
         let listener = self.bind().await.map_err(|error| {
-            format!("cannot listen on {self}: {error}. Choose another address with {option}")
+            anyhow!("cannot listen on {self}: {error}. Choose another address with {option}")
         })?;
         if let Ok(address) = listener.local_addr() {
             tracing::info!(target: targets::HTTP, %address, pages = purpose, "serving");
@@ -40,7 +41,7 @@ pub(crate) async fn serve_securely(
     routes: Router,
     cert_dir: Option<PathBuf>,
     client: Client,
-) -> Result<impl Future<Output = ()> + Send, String> {
+) -> anyhow::Result<impl Future<Output = ()> + Send> {
     let config = tls::load(cert_dir.as_deref()).await?;
     let server = Server::<SocketAddr>::from_listener(listener).acceptor(RustlsAcceptor::new(config.clone()));
     let routes = routes.route_layer(from_fn_with_state(client, auth::check));

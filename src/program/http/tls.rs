@@ -5,6 +5,7 @@ use std::{
     time::Duration,
 };
 
+use anyhow::Context;
 use axum_server::tls_rustls::RustlsConfig;
 
 use crate::{cluster::choose_tls_provider, program::targets};
@@ -17,20 +18,17 @@ fn files(folder: &Path) -> (PathBuf, PathBuf) {
 }
 
 /// Reads the certificate, or makes a self-signed one.
-pub(super) async fn load(folder: Option<&Path>) -> Result<RustlsConfig, String> {
+pub(super) async fn load(folder: Option<&Path>) -> anyhow::Result<RustlsConfig> {
     choose_tls_provider();
     if let Some(folder) = folder {
         let (certificate, key) = files(folder);
         let config = RustlsConfig::from_pem_file(certificate, key).await;
-        return config
-            .map_err(|error| format!("cannot use tls.crt and tls.key in {}: {error}", folder.display()));
+        return config.with_context(|| format!("cannot use tls.crt and tls.key in {}", folder.display()));
     }
     let made =
-        rcgen::generate_simple_self_signed(["localhost".to_owned(), "leasewarden-operator".to_owned()]);
-    let made = made.map_err(|error| error.to_string())?;
+        rcgen::generate_simple_self_signed(["localhost".to_owned(), "leasewarden-operator".to_owned()])?;
     let (certificate, key) = (made.cert.der().to_vec(), made.signing_key.serialize_der());
-    let config = RustlsConfig::from_der(vec![certificate], key).await;
-    config.map_err(|error| error.to_string())
+    Ok(RustlsConfig::from_der(vec![certificate], key).await?)
 }
 
 /// Reads the certificate again from time to time, until dropped.

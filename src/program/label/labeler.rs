@@ -1,6 +1,6 @@
 //! Finds the Pod of this process, and starts and stops the task that reconciles the labels.
 
-use std::{error::Error, time::Duration};
+use std::time::Duration;
 
 use kube::Api;
 use tokio::{
@@ -39,7 +39,7 @@ pub(crate) struct Labeler {
 
 impl Labeler {
     /// Creates the labeler for the Pod that this process runs in. This sends no request yet.
-    pub(crate) async fn new(store: &Store, only_stream: Option<&StreamName>) -> Result<Self, Box<dyn Error>> {
+    pub(crate) async fn new(store: &Store, only_stream: Option<&StreamName>) -> anyhow::Result<Self> {
         let variable = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
         let advice = "--label-leader needs the name of the Pod. Set the variable POD_NAME with a fieldRef to metadata.name";
         let own = variable("POD_NAME").ok_or_else(|| usage(advice))?;

@@ -3,7 +3,6 @@
 
 use std::{
     collections::{HashMap, HashSet},
-    error::Error,
     fmt::Debug,
     sync::Arc,
 };
@@ -51,7 +50,7 @@ pub(crate) struct LeaseReader {
 }
 
 impl LeaseReader {
-    pub(crate) fn new(config: kube::Config, naming: Naming) -> Result<Self, Box<dyn Error>> {
+    pub(crate) fn new(config: kube::Config, naming: Naming) -> anyhow::Result<Self> {
         let namespace = config.default_namespace.clone();
         if !is_namespace(&namespace) {
             return Err(ConnectError::Namespace(namespace).into());
@@ -129,7 +128,7 @@ impl LeaseReader {
     pub(crate) async fn namespace_problem(&self) -> Option<String> {
         let name = &self.namespace;
         match self.read_namespace().await {
-            Err(missing) => Some(missing),
+            Err(missing) => Some(missing.to_string()),
             Ok(found) => found?
                 .metadata
                 .deletion_timestamp
@@ -138,12 +137,10 @@ impl LeaseReader {
     }
 
     /// Fails if the namespace does not exist. `None` if this user cannot read it.
-    pub(super) async fn read_namespace(&self) -> Result<Option<Namespace>, String> {
+    pub(super) async fn read_namespace(&self) -> anyhow::Result<Option<Namespace>> {
         let name = &self.namespace;
         match get_if_exists(&Api::<Namespace>::all(self.client.clone()), name).await {
-            Ok(None) => Err(format!(
-                "there is no namespace {name}. Choose another one with --namespace"
-            )),
+            Ok(None) => anyhow::bail!("there is no namespace {name}. Choose another one with --namespace"),
             found => Ok(found.ok().flatten()),
         }
     }

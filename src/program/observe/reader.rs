@@ -92,7 +92,7 @@ impl Reader {
     }
 
     /// Fails if the namespace does not exist. Call this before a command succeeds because it has found nothing.
-    pub(crate) async fn require_namespace(&self) -> Result<(), String> {
+    pub(crate) async fn require_namespace(&self) -> anyhow::Result<()> {
         match self.leases() {
             Some(leases) => leases.read_namespace().await.map(drop),
             None => Ok(()),

@@ -4,6 +4,8 @@
 
 use std::{path::PathBuf, time::Duration};
 
+use anyhow::bail;
+
 use crate::{
     Ttl,
     crd::StatusPolicy,
@@ -281,17 +283,18 @@ fn account(text: &str) -> Result<String, String> {
 
 impl Args {
     /// Removes empty values, and refuses options that contradict each other.
-    pub(crate) fn checked(mut self) -> Result<Self, String> {
+    pub(crate) fn checked(mut self) -> anyhow::Result<Self> {
         self.namespace.retain(|name| !name.is_empty());
         self.crash_takeover_namespace.retain(|name| !name.is_empty());
         self.pause_namespace.retain(|name| !name.is_empty());
         self.crash_takeover_pod_selector
             .take_if(|selector| selector.is_empty());
         if self.metrics_secure && !self.namespace.is_empty() {
-            return Err("--metrics-secure cannot be combined with --namespace: it needs a permission for the whole cluster, which \
+            bail!(
+                "--metrics-secure cannot be combined with --namespace: it needs a permission for the whole cluster, which \
                         an operator for single namespaces does not have. Leave out one of them. To protect the port without \
                         --metrics-secure, use a NetworkPolicy"
-                .into());
+            );
         }
         let is_watched = |name: &&String| self.namespace.is_empty() || self.namespace.contains(name);
         for (option, names) in [
@@ -299,16 +302,14 @@ impl Args {
             ("--pause-namespace", &self.pause_namespace),
         ] {
             if let Some(name) = names.iter().find(|name| !is_watched(name)) {
-                return Err(format!(
-                    "{option}: the operator does not watch {name}. Add it to --namespace"
-                ));
+                bail!("{option}: the operator does not watch {name}. Add it to --namespace");
             }
         }
         if self.crash_takeover_pod_selector.is_some() && self.crash_takeover_namespace.is_empty() {
-            return Err("--crash-takeover-pod-selector needs --crash-takeover-namespace".into());
+            bail!("--crash-takeover-pod-selector needs --crash-takeover-namespace");
         }
         if self.opt_in_role.is_some() != self.opt_in_service_account.is_some() {
-            return Err("--opt-in-role and --opt-in-service-account need each other".into());
+            bail!("--opt-in-role and --opt-in-service-account need each other");
         }
         Ok(self)
     }

@@ -25,7 +25,7 @@ pub(super) struct Candidate {
 
 impl Candidate {
     /// Starts to check the permissions, but does not compete yet.
-    pub(super) fn new(context: &Context, name: &str) -> Result<Self, Box<dyn std::error::Error>> {
+    pub(super) fn new(context: &Context, name: &str) -> anyhow::Result<Self> {
         let args = &context.args;
         let config = context.config.clone();
         let namespace = args.leader_election_namespace.clone();

@@ -2,7 +2,6 @@
 
 use std::{
     collections::BTreeSet,
-    error::Error,
     future::ready,
     sync::{Arc, Mutex},
 };
@@ -36,13 +35,13 @@ use crate::program::{
 ///
 /// # Errors
 /// If a setting is invalid or unusable. Errors after the start are retried.
-pub(crate) fn run(args: Args) -> Result<(), Box<dyn Error>> {
+pub(crate) fn run(args: Args) -> anyhow::Result<()> {
     let args = args.checked().map_err(usage)?;
     start_log(&args.log)?;
     block_on(operate(args))
 }
 
-async fn operate(args: Args) -> Result<(), Box<dyn Error>> {
+async fn operate(args: Args) -> anyhow::Result<()> {
     // Install the signal handlers first, so that a signal is not missed while the cluster's configuration is loaded.
     let stop = stop_signal()?;
     let config = args.cluster.clone().config().await?;

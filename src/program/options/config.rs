@@ -1,7 +1,8 @@
 //! Options that several subcommands have, and how their values are read.
 
-use std::{error::Error, path::PathBuf, time::Duration};
+use std::{path::PathBuf, time::Duration};
 
+use anyhow::anyhow;
 use jiff::{Span, SpanRelativeTo};
 
 use crate::{
@@ -25,7 +26,7 @@ pub(crate) struct Cluster {
 
 impl Cluster {
     /// Uses the given file and context, or else the environment.
-    pub(crate) async fn config(self) -> Result<kube::Config, Box<dyn Error>> {
+    pub(crate) async fn config(self) -> anyhow::Result<kube::Config> {
         let is_chosen = self.kubeconfig.is_some() || self.context.is_some();
         let found = find(self.kubeconfig, self.context).await;
         let config = found.map_err(|error| {
@@ -70,11 +71,11 @@ impl Locks {
     }
 
     /// The cluster, with the chosen namespace as its default, and how its Leases are named.
-    pub(crate) async fn config(self) -> Result<(kube::Config, Naming), Box<dyn Error>> {
+    pub(crate) async fn config(self) -> anyhow::Result<(kube::Config, Naming)> {
         let naming = Naming::new(self.name_prefix(), self.exact_name)?;
         let mut config = self.cluster.config().await.map_err(|error| {
             if error.is::<ClusterError>() {
-                format!("{error}. If you have no cluster, use --store local, or --store with a URL of Redis or MongoDB").into()
+                anyhow!("{error}. If you have no cluster, use --store local, or --store with a URL of Redis or MongoDB")
             } else {
                 error
             }
@@ -86,7 +87,7 @@ impl Locks {
     }
 
     /// Sets up the lock service. This sends no request to the API server yet.
-    pub(crate) async fn connect(self) -> Result<LeaseLockService, Box<dyn Error>> {
+    pub(crate) async fn connect(self) -> anyhow::Result<LeaseLockService> {
         let (config, naming) = self.config().await?;
         tracing::info!(
             target: targets::CLI_CONFIG, store = without_secrets(&config.cluster_url.to_string()),

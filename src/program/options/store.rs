@@ -1,11 +1,12 @@
 //! `--store`: where the locks are.
 
 use std::{
-    error::Error,
     fs,
     path::PathBuf,
     sync::{Arc, OnceLock},
 };
+
+use anyhow::{Context, bail};
 
 use super::config::Locks;
 use crate::{
@@ -53,7 +54,7 @@ pub(crate) struct Store {
 }
 
 impl Store {
-    pub(crate) async fn connect(&self) -> Result<Arc<dyn LockService>, Box<dyn Error>> {
+    pub(crate) async fn connect(&self) -> anyhow::Result<Arc<dyn LockService>> {
         match self.outside_kubernetes()? {
             Some(store) => Ok(store.locks()?),
             None => Ok(Arc::new(self.locks.clone().connect().await?)),
@@ -66,13 +67,10 @@ impl Store {
         &self,
         stream: &StreamName,
         allows_unknown: bool,
-    ) -> Result<(Arc<dyn LockService>, Option<LeaseReader>), Box<dyn Error>> {
+    ) -> anyhow::Result<(Arc<dyn LockService>, Option<LeaseReader>)> {
         if let Some(store) = self.outside_kubernetes()? {
             if !allows_unknown && let Some(unused) = store.unused() {
-                return Err(format!(
-                    "there is no stream yet: {unused}. To pause a stream before that, add --allow-unknown"
-                )
-                .into());
+                bail!("there is no stream yet: {unused}. To pause a stream before that, add --allow-unknown");
             }
             return Ok((store.locks()?, None));
         }
@@ -86,7 +84,7 @@ impl Store {
 
     /// Like [`connect`](Self::connect), for subcommands that only read or release locks. `stream` is `None` if they need all streams.
     /// It creates no lock file.
-    pub(crate) async fn own_streams(&self, stream: Option<&StreamName>) -> Result<Reader, Box<dyn Error>> {
+    pub(crate) async fn own_streams(&self, stream: Option<&StreamName>) -> anyhow::Result<Reader> {
         if let Some(store) = self.outside_kubernetes()? {
             return Ok(Reader::Records(store));
         }
@@ -97,7 +95,7 @@ impl Store {
     }
 
     /// Like [`own_streams`](Self::own_streams), for subcommands that only read. `stream` may also be the election of another tool.
-    pub(crate) async fn streams(&self, stream: Option<&StreamName>) -> Result<Reader, Box<dyn Error>> {
+    pub(crate) async fn streams(&self, stream: Option<&StreamName>) -> anyhow::Result<Reader> {
         Ok(match self.own_streams(stream).await? {
             Reader::Leases(leases) => Reader::Leases(leases.or_foreign(stream).await),
             records @ Reader::Records(_) => records,
@@ -105,7 +103,7 @@ impl Store {
     }
 
     /// Like [`streams`](Self::streams), but fails if the store cannot make this selection.
-    pub(crate) async fn selected(&self, selection: &Selection) -> Result<Reader, Box<dyn Error>> {
+    pub(crate) async fn selected(&self, selection: &Selection) -> anyhow::Result<Reader> {
         let streams = self.streams(selection.stream.as_ref()).await?;
         if let Some(leases) = streams.leases() {
             if let Some(problem) = leases.selector_problem(selection).await {
@@ -160,7 +158,7 @@ impl Store {
 
     /// A text without secrets that replicas share only if they share their locks. `None` if the locks are in Kubernetes.
     #[cfg(unix)]
-    pub(crate) fn identity(&self) -> Result<Option<String>, Box<dyn Error>> {
+    pub(crate) fn identity(&self) -> anyhow::Result<Option<String>> {
         let url = self.url()?;
         let scope = match url.split(':').next() {
             Some("kubernetes") => return Ok(None),
@@ -171,7 +169,7 @@ impl Store {
         Ok(Some(format!("{} {scope}", without_secrets(url))))
     }
 
-    fn url(&self) -> Result<&str, Box<dyn Error>> {
+    fn url(&self) -> anyhow::Result<&str> {
         if let Some(url) = self.url.get() {
             return Ok(url);
         }
@@ -180,7 +178,7 @@ impl Store {
     }
 
     /// Returns `None` if the locks are in Kubernetes.
-    pub(crate) fn outside_kubernetes(&self) -> Result<Option<Arc<dyn Admin>>, Box<dyn Error>> {
+    pub(crate) fn outside_kubernetes(&self) -> anyhow::Result<Option<Arc<dyn Admin>>> {
         let store = self.url()?;
         let kind = store.split_once(':').map_or(store, |(kind, _)| kind);
         let is_kubernetes = match kind {
@@ -255,7 +253,7 @@ impl Store {
 }
 
 /// The value of an option, or the text in the file that `@FILE` names. `what` is for the error.
-pub(crate) fn read_url(given: &str, what: &str) -> Result<String, Box<dyn Error>> {
+pub(crate) fn read_url(given: &str, what: &str) -> anyhow::Result<String> {
     // Editors on Windows begin a file with a byte order mark.
     let trim = |text: &str| text.trim_start_matches('\u{feff}').trim().to_owned();
     let Some(file) = given.strip_prefix('@') else {
@@ -276,7 +274,7 @@ pub(crate) fn read_url(given: &str, what: &str) -> Result<String, Box<dyn Error>
 }
 
 /// Finds the file of `local`, or of `local:FILE`, and keeps its path in `found`.
-fn local(given: Option<&str>, found: &OnceLock<PathBuf>) -> Result<LockFile, Box<dyn Error>> {
+fn local(given: Option<&str>, found: &OnceLock<PathBuf>) -> anyhow::Result<LockFile> {
     let file = match given {
         None => local_file()?,
         Some("") => {
@@ -323,7 +321,7 @@ fn local(given: Option<&str>, found: &OnceLock<PathBuf>) -> Result<LockFile, Box
 /// The file that the programs of a user share. It must outlive a restart of the machine, because fencing tokens must go on rising.
 ///
 /// `XDG_STATE_HOME` does not move it, because cron, for example, does not set that variable.
-fn local_file() -> Result<PathBuf, Box<dyn Error>> {
+fn local_file() -> anyhow::Result<PathBuf> {
     let file = home()?.join(".local/state").join(LOCAL_FILE);
     // Up to 0.1.6, the variable did move the file, so a leader may still use that one.
     if let Some(folder) = std::env::var_os("XDG_STATE_HOME").map(PathBuf::from)
@@ -341,7 +339,6 @@ fn local_file() -> Result<PathBuf, Box<dyn Error>> {
     Ok(file)
 }
 
-fn home() -> Result<PathBuf, String> {
-    std::env::home_dir()
-        .ok_or_else(|| "this user has no home folder. Choose a file with --store local:/PATH".to_owned())
+fn home() -> anyhow::Result<PathBuf> {
+    std::env::home_dir().context("this user has no home folder. Choose a file with --store local:/PATH")
 }

@@ -1,7 +1,6 @@
 //! One run of the command: starts its [`supervisor`], and passes renewals, signals and requests to stop on to it.
 
 use std::{
-    error::Error,
     fs::File,
     io,
     os::{
@@ -60,7 +59,7 @@ pub(super) async fn run_command(
     leadership: &Leadership,
     label: &Label,
     signals: &mut Signals,
-) -> Result<(u8, Ending), Box<dyn Error>> {
+) -> anyhow::Result<(u8, Ending)> {
     let progress = Progress::new(args.watchdog, probe)?;
     let mut watch = pin!(progress.watch(leadership, || label.set_ready()));
     // Poll once now, so that the watch records the state of the progress file before the command can touch it.

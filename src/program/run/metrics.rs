@@ -104,7 +104,7 @@ impl Metrics {
         stream: &StreamName,
         standbys: StandbysMetric,
         readiness: Readiness,
-    ) -> Result<(), String> {
+    ) -> anyhow::Result<()> {
         let labels = [("stream".into(), stream.to_string().into())];
         let mut all = Registry::with_prefix("leasewarden");
         all.register_collector(Box::new(standbys));

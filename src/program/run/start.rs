@@ -1,6 +1,6 @@
 //! Waits for the lock and runs the command, once or again and again.
 
-use std::{error::Error, process::ExitCode, sync::Arc, time::Duration};
+use std::{process::ExitCode, sync::Arc, time::Duration};
 
 use tokio::{
     join, select,
@@ -48,12 +48,12 @@ const OUTCOME_TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) fn run(args: Args) -> ExitCode {
     let code = start(args).unwrap_or_else(|error| {
         note(chain(&*error));
-        if is_usage(&*error) { USAGE } else { OTHER_FAILURE }
+        if is_usage(&error) { USAGE } else { OTHER_FAILURE }
     });
     ExitCode::from(code)
 }
 
-fn start(args: Args) -> Result<u8, Box<dyn Error>> {
+fn start(args: Args) -> anyhow::Result<u8> {
     let longest = args.ttl.as_duration() / 4;
     let grace_period = args.grace_period.unwrap_or(longest);
     if grace_period > longest {
@@ -91,7 +91,7 @@ async fn lead(
     grace_period: Duration,
     probe: Option<&Probe>,
     mut signals: Signals,
-) -> Result<u8, Box<dyn Error>> {
+) -> anyhow::Result<u8> {
     processes::adopt_orphans()?;
     let connected = select! {
         connected = connect(&args) => connected,
@@ -100,7 +100,7 @@ async fn lead(
     };
     let (locks, labeler) = match connected {
         Ok(connected) => connected,
-        Err(error) if is_usage(&*error) => return Err(error),
+        Err(error) if is_usage(&error) => return Err(error),
         Err(error) => {
             note(chain(&*error));
             return Ok(UNREACHABLE);
@@ -157,7 +157,7 @@ async fn lead(
     code
 }
 
-async fn connect(args: &Args) -> Result<(Arc<dyn LockService>, Option<Labeler>), Box<dyn Error>> {
+async fn connect(args: &Args) -> anyhow::Result<(Arc<dyn LockService>, Option<Labeler>)> {
     let locks = args.store.connect().await?;
     if !args.label_leader {
         return Ok((locks, None));
@@ -174,7 +174,7 @@ async fn take_turns(
     metrics: &Metrics,
     label: &Label,
     signals: &mut Signals,
-) -> Result<u8, Box<dyn Error>> {
+) -> anyhow::Result<u8> {
     let mut restarts = 0;
     loop {
         let leadership = match stand_by(args, elector, &label.permissions, signals).await {

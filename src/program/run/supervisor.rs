@@ -2,13 +2,13 @@
 
 use std::{
     collections::{BTreeSet, HashSet},
-    error::Error,
     fs::{self, File},
     io::{self, Write},
     process::ExitCode,
     time::Duration,
 };
 
+use anyhow::{Context, bail};
 use nix::{
     sys::{
         prctl,
@@ -45,7 +45,7 @@ use crate::{
     support::log::{emit, flush},
 };
 
-pub(crate) fn run(args: &Supervise) -> Result<ExitCode, Box<dyn Error>> {
+pub(crate) fn run(args: &Supervise) -> anyhow::Result<ExitCode> {
     // Change the process name, so that `killall leasewarden` does not kill both processes.
     prctl::set_name(c"supervisor")?;
     let signals = Signals::listen()?;
@@ -89,7 +89,7 @@ fn reopen(descriptor: i32, to_write: bool) -> io::Result<File> {
     Ok(file)
 }
 
-async fn supervise(args: &Supervise, mut signals: Signals) -> Result<u8, Box<dyn Error>> {
+async fn supervise(args: &Supervise, mut signals: Signals) -> anyhow::Result<u8> {
     let mut lock = pipe::Receiver::from_file(reopen(args.lock, false)?)?;
     let failure = args.failure.map(|failure| reopen(failure, true)).transpose()?;
     let report = |cause: &str| {
@@ -99,19 +99,19 @@ async fn supervise(args: &Supervise, mut signals: Signals) -> Result<u8, Box<dyn
     };
     processes::adopt_orphans()?;
     let mut children = signal(SignalKind::child())?;
-    let mut valid_until = read(&mut lock).await.ok_or("leasewarden run has ended")?;
+    let mut valid_until = read(&mut lock).await.context("leasewarden run has ended")?;
     // If the lock was acquired slowly, it may soon expire. The command would then be stopped as soon as it has started, so first wait
     // for a renewal.
     while SystemClock.now() >= stop_at(valid_until, args.grace_period) {
         select! {
-            renewed = read(&mut lock) => valid_until = renewed.ok_or("leasewarden run has ended")?,
+            renewed = read(&mut lock) => valid_until = renewed.context("leasewarden run has ended")?,
             signal = signals.next_end() => return Ok(signal.exit_code()),
             () = SystemClock.sleep_until(valid_until) => return Ok(LOST),
         }
     }
 
     let [program, arguments @ ..] = &*args.command else {
-        return Err("there is no command".into());
+        bail!("there is no command");
     };
     let mut command = match spawn(program, arguments) {
         Ok(pid) => Supervised::new(pid, args),

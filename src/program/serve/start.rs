@@ -1,6 +1,6 @@
 //! Starts and stops the server. A shutdown never releases a lock while its client may still work.
 
-use std::{error::Error, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use axum_server::Control;
 use rustix::process::{Resource, getrlimit, setrlimit};
@@ -25,7 +25,7 @@ const SIGNAL_DEBOUNCE: Duration = Duration::from_millis(100);
 /// The limit of open files to ask for. Each client has a second connection, and keeps both for some seconds after its lock.
 const OPEN_FILES: u64 = 16_384;
 
-pub(crate) fn run(args: Args) -> Result<(), Box<dyn Error>> {
+pub(crate) fn run(args: Args) -> anyhow::Result<()> {
     if args.token_file.is_none() && !args.listen.is_local() {
         return Err(usage(format!(
             "anybody who can connect to {} could take your locks. Add --token-file, or listen on 127.0.0.1 only",
@@ -50,7 +50,7 @@ fn raise_file_limit() {
 }
 
 /// Serves until a signal stops it, or until its login is outdated. It ends when the clients have given back their locks.
-async fn serve(args: Args) -> Result<(), Box<dyn Error>> {
+async fn serve(args: Args) -> anyhow::Result<()> {
     let stop = stop_signal()?;
     let guard = Guard::new(args.token_file).map_err(usage)?;
     let labeler = if args.label_leader {

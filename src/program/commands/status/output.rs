@@ -2,7 +2,6 @@
 //! need hundreds of megabytes.
 
 use std::{
-    error::Error,
     io::{self, BufWriter, Write},
     time::Duration,
 };
@@ -66,7 +65,7 @@ impl<'a> Printer<'a> {
     }
 
     /// Prints a line or a document for each stream.
-    pub(crate) async fn print(&mut self, rows: &[ObservedStream]) -> Result<(), Box<dyn Error>> {
+    pub(crate) async fn print(&mut self, rows: &[ObservedStream]) -> anyhow::Result<()> {
         if rows.is_empty() {
             return Ok(());
         }
@@ -90,7 +89,7 @@ impl<'a> Printer<'a> {
     }
 
     /// Prints all streams as one document, if the format has lists.
-    pub(crate) async fn print_list(&mut self, rows: &[ObservedStream]) -> Result<(), Box<dyn Error>> {
+    pub(crate) async fn print_list(&mut self, rows: &[ObservedStream]) -> anyhow::Result<()> {
         if !matches!(
             (self.output, self.streams),
             (Output::Json, _) | (Output::Yaml, Reader::Leases(_))
