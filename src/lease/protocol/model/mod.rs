@@ -17,7 +17,7 @@
 //! | `runs` | the situations that are searched, with all rules and without each rule |
 //! | `walk` | long random schedules with all faults at once |
 //!
-//! `docs/dev/proof.md` says what this proves.
+//! `docs/dev/proof.md` says what this proves. `traces.md` shows what goes wrong without each rule.
 
 mod bounds;
 mod contender;

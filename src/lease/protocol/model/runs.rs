@@ -200,7 +200,7 @@ fn check(bounds: Bounds) {
         found.reached.contains("a second leader"),
         "this proves nothing, because there was never a second leader"
     );
-    is_on_the_page("proof.md", &row);
+    is_on_the_page("docs/dev/proof.md", &row);
 }
 
 /// Switches a rule off. The shortest schedule in which a property fails must be the one that the page shows.
@@ -221,12 +221,12 @@ fn check_without(rule: Rule, bounds: Bounds, property: &str) {
         "Without this rule (`{rule:?}`), this property fails: *{property}*. Example: {}.\n\n{steps}",
         bounds.name
     );
-    is_on_the_page("traces.md", &trace);
+    is_on_the_page("src/lease/protocol/model/traces.md", &trace);
 }
 
-fn is_on_the_page(name: &str, text: &str) {
-    let page = std::fs::read_to_string(format!("{}/docs/dev/{name}", env!("CARGO_MANIFEST_DIR"))).unwrap();
-    assert!(page.contains(text), "docs/dev/{name} must say:\n\n{text}");
+fn is_on_the_page(path: &str, text: &str) {
+    let page = std::fs::read_to_string(format!("{}/{path}", env!("CARGO_MANIFEST_DIR"))).unwrap();
+    assert!(page.contains(text), "{path} must say:\n\n{text}");
 }
 
 /// Each situation is searched with all rules, and then without each rule that is listed under it. The searches differ in nothing
