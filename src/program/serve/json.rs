@@ -5,7 +5,7 @@ use std::time::Duration;
 use axum::{
     body::to_bytes,
     extract::{FromRequest, FromRequestParts, Path, Request},
-    http::{StatusCode, header::CONTENT_TYPE, request::Parts},
+    http::{HeaderMap, StatusCode, header::CONTENT_TYPE, request::Parts},
     response::{IntoResponse, Response},
 };
 use serde::{Serialize, de::DeserializeOwned};
@@ -18,15 +18,21 @@ const BODY_MAX: usize = 16 * 1024;
 /// How long a client may take to send the body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The body of a request or a reply.
-pub(super) struct Json<T>(pub(super) T);
+/// A POST to a route of a stream, with a JSON body.
+pub(super) struct Post<B> {
+    pub(super) stream: StreamName,
+    pub(super) headers: HeaderMap,
+    pub(super) body: B,
+}
 
-impl<T: DeserializeOwned, S: Sync> FromRequest<S> for Json<T> {
+impl<B: DeserializeOwned, S: Send + Sync> FromRequest<S> for Post<B> {
     type Rejection = Problem;
 
-    async fn from_request(request: Request, _: &S) -> Result<Self, Problem> {
+    async fn from_request(request: Request, state: &S) -> Result<Self, Problem> {
+        let (mut head, body) = request.into_parts();
+        let StreamPath(stream) = StreamPath::from_request_parts(&mut head, state).await?;
         let refuse = |status, detail| Problem::new(status, Code::BadRequest, detail);
-        let body = timeout(BODY_TIMEOUT, to_bytes(request.into_body(), BODY_MAX)).await;
+        let body = timeout(BODY_TIMEOUT, to_bytes(body, BODY_MAX)).await;
         let body = body
             .map_err(|_| {
                 let text = format!("the body did not arrive within {BODY_TIMEOUT:?}");
@@ -37,12 +43,22 @@ impl<T: DeserializeOwned, S: Sync> FromRequest<S> for Json<T> {
                 refuse(StatusCode::PAYLOAD_TOO_LARGE, text)
             })?;
         let body = if body.is_empty() { &b"{}"[..] } else { &body };
-        serde_json::from_slice(body).map(Self).map_err(|error| {
-            let text = format!("cannot use the body: {error}. /openapi.json describes what to send");
-            refuse(StatusCode::BAD_REQUEST, text)
+        let body = serde_json::from_slice(body).map_err(|error| {
+            Problem::bad_request(format!(
+                "cannot use the body: {error}. /openapi.json describes what to send"
+            ))
+        })?;
+        let headers = head.headers;
+        Ok(Self {
+            stream,
+            headers,
+            body,
         })
     }
 }
+
+/// The body of a reply.
+pub(super) struct Json<T>(pub(super) T);
 
 impl<T: Serialize> IntoResponse for Json<T> {
     fn into_response(self) -> Response {
@@ -68,11 +84,11 @@ impl<S: Send + Sync> FromRequestParts<S> for StreamPath {
 
 /// Reads an optional header, whose text must be one of those in `values`.
 pub(super) fn choice<T: Copy>(
-    parts: &Parts,
+    headers: &HeaderMap,
     header: &str,
     values: &[(&str, T)],
 ) -> Result<Option<T>, Problem> {
-    let Some(sent) = parts.headers.get(header) else {
+    let Some(sent) = headers.get(header) else {
         return Ok(None);
     };
     if let Some((_, known)) = values.iter().find(|(value, _)| sent == *value) {

@@ -1,9 +1,5 @@
 //! The kind of a client's work, which it names in a header.
 
-use axum::{extract::OptionalFromRequestParts, http::request::Parts};
-
-use super::{json::choice, problem::Problem};
-
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Kind {
     /// Work that runs until it is asked to stop.
@@ -29,13 +25,5 @@ impl Kind {
 
     pub(super) fn is_finite(self) -> bool {
         self != Self::Service
-    }
-}
-
-impl<S: Sync> OptionalFromRequestParts<S> for Kind {
-    type Rejection = Problem;
-
-    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Option<Self>, Problem> {
-        choice(parts, Self::HEADER, &Self::VALUES)
     }
 }

@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 use super::{
     app::{App, ClientLock},
     held::{Activity, ClientTerm, Grant, millis},
-    json::{Json, StreamPath},
+    json::{Post, choice},
     kind::Kind,
     options::{Lead, Options},
     problem::{Code, Problem},
@@ -104,14 +104,14 @@ impl IntoResponse for Lines {
     }
 }
 
-pub(super) async fn lead(
-    State(app): State<Arc<App>>,
-    StreamPath(stream): StreamPath,
-    (reports, kind, session): (Reports, Option<Kind>, Option<SessionName>),
-    Json(lead): Json<Lead>,
-) -> Result<Lines, Problem> {
-    let asked = app.now();
-    let options = Options::new(&lead, reports, kind, session.is_some())?;
+pub(super) async fn lead(State(app): State<Arc<App>>, post: Post<Lead>) -> Result<Lines, Problem> {
+    let (asked, stream, headers) = (app.now(), post.stream, &post.headers);
+    let (reports, kind) = (
+        Reports::of(headers)?,
+        choice(headers, Kind::HEADER, &Kind::VALUES)?,
+    );
+    let session = SessionName::of(headers)?;
+    let options = Options::new(&post.body, reports, kind, session.is_some())?;
     app.shutdown.admit(options.kind)?;
     let Ok(permit) = Arc::clone(&app.client_permits).try_acquire_owned() else {
         return Err(Problem::unavailable(

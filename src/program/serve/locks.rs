@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     app::App,
     held::{Activity, ClientTerm, Grant},
-    json::{Json, StreamPath},
+    json::{Json, Post, StreamPath},
     problem::{Code, Problem},
     work::{Reports, WorkOutcome},
 };
@@ -92,10 +92,10 @@ impl App {
     async fn claim(
         &self,
         operation: Operation,
-        stream: &StreamName,
-        claim: Claim,
+        post: Post<Claim>,
         announced: Reports,
     ) -> Result<Json<Grant>, Problem> {
+        let (stream, claim) = (&post.stream, post.body);
         let instance = self.instance(stream, claim.instance)?;
         let previous = match self.held.activity(stream, instance.as_str()) {
             // Refuse, because the lock would stay marked as a minimum hold, and a pause would wrongly assume that no work runs.
@@ -141,35 +141,25 @@ impl App {
     }
 }
 
-pub(super) async fn acquire(
-    State(app): State<Arc<App>>,
-    StreamPath(stream): StreamPath,
-    reports: Reports,
-    Json(claim): Json<Claim>,
-) -> Result<Json<Grant>, Problem> {
+pub(super) async fn acquire(State(app): State<Arc<App>>, post: Post<Claim>) -> Result<Json<Grant>, Problem> {
+    let reports = Reports::of(&post.headers)?;
     // Refuse new locks during a shutdown. The client may begin long work, such as a migration, and the server cannot ask it to stop
     // and waits for it only up to `DRAIN_TIMEOUT`.
     if app.shutdown.has_begun() {
         return Err(Problem::stopping());
     }
-    app.claim(Operation::Acquire, &stream, claim, reports).await
+    app.claim(Operation::Acquire, post, reports).await
 }
 
-pub(super) async fn renew(
-    State(app): State<Arc<App>>,
-    StreamPath(stream): StreamPath,
-    Json(claim): Json<Claim>,
-) -> Result<Json<Grant>, Problem> {
-    app.claim(Operation::Renew, &stream, claim, Reports::Nothing)
-        .await
+pub(super) async fn renew(State(app): State<Arc<App>>, post: Post<Claim>) -> Result<Json<Grant>, Problem> {
+    app.claim(Operation::Renew, post, Reports::Nothing).await
 }
 
 pub(super) async fn release(
     State(app): State<Arc<App>>,
-    StreamPath(stream): StreamPath,
-    Json(release): Json<Release>,
+    Post { stream, body, .. }: Post<Release>,
 ) -> Result<NoContent, Problem> {
-    let instance = app.instance(&stream, release.instance)?;
+    let instance = app.instance(&stream, body.instance)?;
     app.held.end_work(&stream, instance.as_str());
     app.locks.release(&stream, &instance).await?;
     app.held.end_hold(&stream, instance.as_str());
@@ -178,11 +168,8 @@ pub(super) async fn release(
 
 /// Reports a job's outcome with the release, or with a final renewal if there is a minimum hold. The outcome lets observers show
 /// the expiry of the hold as a release instead of a crash.
-pub(super) async fn end(
-    State(app): State<Arc<App>>,
-    StreamPath(stream): StreamPath,
-    Json(end): Json<End>,
-) -> Result<NoContent, Problem> {
+pub(super) async fn end(State(app): State<Arc<App>>, post: Post<End>) -> Result<NoContent, Problem> {
+    let (stream, end) = (post.stream, post.body);
     let instance = app.instance(&stream, end.instance)?;
     let (outcome, problem) = end.outcome.with(end.message.as_deref())?.into_parts();
     let hold = end.hold_ms.filter(|hold| *hold > 0);

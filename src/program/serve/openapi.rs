@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::{
     Router,
-    extract::{FromRequestParts, State},
+    extract::State,
     response::{IntoResponse, NoContent},
     routing,
 };
@@ -14,12 +14,12 @@ use serde_json::{Map, Value, json};
 
 use super::{
     app::App,
-    json::{Json, StreamPath},
+    json::{Json, Post, StreamPath},
     kind::Kind,
     lead::{Line, Lines},
     problem::Problem,
     session::SessionName,
-    work::{Reports, Skipped},
+    work::{Reports, SKIPPED},
 };
 
 /// A type that a route can return.
@@ -46,44 +46,43 @@ impl Answer for NoContent {
     }
 }
 
-/// The headers that a route reads.
-pub(super) trait Headers: FromRequestParts<Arc<App>> + Send + 'static {
-    fn describe() -> Vec<Value>;
+/// A header that a route reads.
+pub(super) enum Header {
+    Reports,
+    Kind,
+    Session,
+    Skipped,
 }
 
-impl Headers for Reports {
-    fn describe() -> Vec<Value> {
-        let text = "Announces that you will say how your work ends. Then an end without an outcome is a failure. \
-            For /acquire, `never-renews` adds that the TTL covers the whole job.";
-        vec![header(Self::HEADER, text, &Self::VALUES)]
+impl Header {
+    fn describe(&self) -> Value {
+        let (name, text, schema) = match self {
+            Self::Reports => (
+                Reports::HEADER,
+                "Announces that you will say how your work ends. Then an end without an outcome is a failure. \
+                 For /acquire, `never-renews` adds that the TTL covers the whole job.",
+                json!({"type": "string", "enum": Reports::VALUES.map(|(value, _)| value)}),
+            ),
+            Self::Kind => (
+                Kind::HEADER,
+                "The kind of your work. A job or a plain lock is not spread. \
+                 `nested` is one of these inside other work, which a stopping server still grants. \
+                 Default: `job` if you set wait_ms, and otherwise `service`.",
+                json!({"type": "string", "enum": Kind::VALUES.map(|(value, _)| value)}),
+            ),
+            Self::Session => (
+                SessionName::HEADER,
+                "For a plain lock: a new random name, such as a UUID. Then you send no first progress, and can keep the connection.",
+                json!({"type": "string"}),
+            ),
+            Self::Skipped => (
+                SKIPPED,
+                "How many events your work has skipped since this leadership began.",
+                json!({"type": "integer", "minimum": 0}),
+            ),
+        };
+        json!({"name": name, "in": "header", "description": text, "schema": schema})
     }
-}
-
-impl Headers for (Reports, Option<Kind>, Option<SessionName>) {
-    fn describe() -> Vec<Value> {
-        let text = "The kind of your work. A job or a plain lock is not spread. \
-            `nested` is one of these inside other work, which a stopping server still grants. \
-            Default: `job` if you set wait_ms, and otherwise `service`.";
-        let mut headers = Reports::describe();
-        headers.push(header(Kind::HEADER, text, &Kind::VALUES));
-        let text = "For a plain lock: a new random name, such as a UUID. Then you send no first progress, and can keep the connection.";
-        headers.push(json!({"name": SessionName::HEADER, "in": "header", "description": text, "schema": {"type": "string"}}));
-        headers
-    }
-}
-
-impl Headers for Skipped {
-    fn describe() -> Vec<Value> {
-        let text = "How many events your work has skipped since this leadership began.";
-        vec![
-            json!({"name": Self::HEADER, "in": "header", "description": text, "schema": {"type": "integer", "minimum": 0}}),
-        ]
-    }
-}
-
-fn header<T>(name: &str, text: &str, values: &[(&str, T)]) -> Value {
-    let values: Vec<_> = values.iter().map(|(value, _)| value).collect();
-    json!({"name": name, "in": "header", "description": text, "schema": {"type": "string", "enum": values}})
 }
 
 fn content<T: JsonSchema>(types: &mut SchemaGenerator, text: &str, kind: &str) -> Value {
@@ -114,62 +113,44 @@ impl Api {
         F: Fn(State<Arc<App>>, StreamPath) -> R + Clone + Send + Sync + 'static,
         R: Future<Output = Result<A, Problem>> + Send + 'static,
     {
-        let operation = self.describe::<A>(summary);
+        let operation = self.describe::<A>(summary, &[]);
         self.paths.insert(path.to_owned(), json!({"get": operation}));
         self.router = self.router.route(path, routing::get(handler));
         self
     }
 
-    pub(super) fn post<B, A, F, R>(mut self, path: &str, summary: &str, handler: F) -> Self
+    pub(super) fn post<B, A, F, R>(
+        mut self,
+        path: &str,
+        summary: &str,
+        headers: &[Header],
+        handler: F,
+    ) -> Self
     where
         B: DeserializeOwned + JsonSchema + Send + 'static,
         A: Answer,
-        F: Fn(State<Arc<App>>, StreamPath, Json<B>) -> R + Clone + Send + Sync + 'static,
+        F: Fn(State<Arc<App>>, Post<B>) -> R + Clone + Send + Sync + 'static,
         R: Future<Output = Result<A, Problem>> + Send + 'static,
     {
-        let operation = self.describe_post::<B, A>(summary);
-        self.paths.insert(path.to_owned(), json!({"post": operation}));
-        self.router = self.router.route(path, routing::post(handler));
-        self
-    }
-
-    /// Like [`post`](Self::post), for a request that may have headers of ours.
-    pub(super) fn post_with_headers<H, B, A, F, R>(mut self, path: &str, summary: &str, handler: F) -> Self
-    where
-        B: DeserializeOwned + JsonSchema + Send + 'static,
-        A: Answer,
-        H: Headers,
-        F: Fn(State<Arc<App>>, StreamPath, H, Json<B>) -> R + Clone + Send + Sync + 'static,
-        R: Future<Output = Result<A, Problem>> + Send + 'static,
-    {
-        let mut operation = self.describe_post::<B, A>(summary);
-        let path_parameter = operation["parameters"][0].take();
-        operation["parameters"] = [path_parameter].into_iter().chain(H::describe()).collect();
-        self.paths.insert(path.to_owned(), json!({"post": operation}));
-        self.router = self.router.route(path, routing::post(handler));
-        self
-    }
-
-    fn describe_post<B: JsonSchema, A: Answer>(&mut self, summary: &str) -> Value {
-        let mut operation = self.describe::<A>(summary);
+        let mut operation = self.describe::<A>(summary, headers);
         operation["requestBody"] = content::<B>(&mut self.types, "", "application/json");
-        operation
+        self.paths.insert(path.to_owned(), json!({"post": operation}));
+        self.router = self.router.route(path, routing::post(handler));
+        self
     }
 
-    fn describe<A: Answer>(&mut self, summary: &str) -> Value {
+    fn describe<A: Answer>(&mut self, summary: &str, headers: &[Header]) -> Value {
         let mut responses = A::describe(&mut self.types);
         responses["default"] = content::<Problem>(&mut self.types, "An error.", "application/problem+json");
-        json!({
-            "summary": summary,
-            "parameters": [{
-                "name": "stream",
-                "in": "path",
-                "required": true,
-                "description": "The name of the stream, URL-encoded. For example, a/b becomes a%2Fb.",
-                "schema": {"type": "string"},
-            }],
-            "responses": responses,
-        })
+        let mut parameters = vec![json!({
+            "name": "stream",
+            "in": "path",
+            "required": true,
+            "description": "The name of the stream, URL-encoded. For example, a/b becomes a%2Fb.",
+            "schema": {"type": "string"},
+        })];
+        parameters.extend(headers.iter().map(Header::describe));
+        json!({"summary": summary, "parameters": parameters, "responses": responses})
     }
 
     /// The routes, and `/openapi.json`.

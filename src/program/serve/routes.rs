@@ -9,7 +9,7 @@ use super::{
     app::App,
     guard::{self, Guard},
     lead, leader, locks,
-    openapi::Api,
+    openapi::{Api, Header},
     problem::Problem,
     work,
 };
@@ -61,35 +61,41 @@ async fn state(app: Arc<App>, readiness: Arc<Readiness>) -> Result<&'static str,
 fn api() -> Api {
     Api::new()
         .get("/v1/streams/{stream}", "Read the lock of a stream", locks::read)
-        .post_with_headers(
+        .post(
             LEAD,
             "Wait until you lead the stream, and lead it until you close the connection",
+            &[Header::Reports, Header::Kind, Header::Session],
             lead::lead,
         )
-        .post_with_headers(
+        .post(
             PROGRESS,
             "Say that your work under /lead has begun, or has shown progress",
+            &[Header::Skipped],
             work::progress,
         )
-        .post_with_headers(
+        .post(
             OUTCOME,
             "Say how your work under /lead has ended. Then close that connection",
+            &[Header::Skipped],
             work::outcome,
         )
-        .post_with_headers(
+        .post(
             "/v1/streams/{stream}/acquire",
             "Take the lock, if it is free, expired or already yours",
+            &[Header::Reports],
             locks::acquire,
         )
-        .post("/v1/streams/{stream}/renew", "Extend your lock", locks::renew)
+        .post("/v1/streams/{stream}/renew", "Extend your lock", &[], locks::renew)
         .post(
             "/v1/streams/{stream}/release",
             "Release the lock, if it is yours",
+            &[],
             locks::release,
         )
         .post(
             "/v1/streams/{stream}/end",
             "Say how your job has ended, and release the lock that you have acquired, now or after a minimum hold",
+            &[],
             locks::end,
         )
         .get(

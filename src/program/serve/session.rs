@@ -9,7 +9,7 @@ use std::{
     sync::Arc,
 };
 
-use axum::{extract::OptionalFromRequestParts, http::request::Parts};
+use axum::http::HeaderMap;
 use tokio_util::sync::CancellationToken;
 
 use super::{
@@ -25,13 +25,9 @@ pub(super) struct SessionName(String);
 
 impl SessionName {
     pub(super) const HEADER: &str = "Leasewarden-Session";
-}
 
-impl<S: Sync> OptionalFromRequestParts<S> for SessionName {
-    type Rejection = Problem;
-
-    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Option<Self>, Problem> {
-        match parts.headers.get(Self::HEADER).map(|sent| sent.to_str()) {
+    pub(super) fn of(headers: &HeaderMap) -> Result<Option<Self>, Problem> {
+        match headers.get(Self::HEADER).map(|sent| sent.to_str()) {
             None => Ok(None),
             Some(Ok(name)) if NAME_LENGTH.contains(&name.len()) => Ok(Some(Self(name.to_owned()))),
             Some(_) => Err(Problem::bad_request(format!(

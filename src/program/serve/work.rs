@@ -3,8 +3,8 @@
 use std::{sync::Arc, time::Duration};
 
 use axum::{
-    extract::{FromRequestParts, State},
-    http::{StatusCode, request::Parts},
+    extract::State,
+    http::{HeaderMap, StatusCode},
     response::NoContent,
 };
 use schemars::JsonSchema;
@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     app::App,
-    json::{Json, StreamPath, choice},
+    json::{Post, choice},
     options::Options,
     problem::{Code, Problem},
 };
@@ -40,6 +40,10 @@ impl Reports {
         ("outcome, never-renews", Self::OutcomeWithoutRenewals),
     ];
 
+    pub(super) fn of(headers: &HeaderMap) -> Result<Self, Problem> {
+        Ok(choice(headers, Self::HEADER, &Self::VALUES)?.unwrap_or_default())
+    }
+
     /// The report to send to the store for `/acquire` or `/renew`. `None` if the client has announced nothing.
     pub(super) fn report(self, has_recovered: bool) -> Option<WorkReport> {
         (self != Self::Nothing).then(|| WorkReport {
@@ -50,34 +54,15 @@ impl Reports {
     }
 }
 
-impl<S: Sync> FromRequestParts<S> for Reports {
-    type Rejection = Problem;
+/// The header that says how many events a client has skipped in its leadership.
+pub(super) const SKIPPED: &str = "Leasewarden-Skipped";
 
-    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
-        Ok(choice(parts, Self::HEADER, &Self::VALUES)?.unwrap_or_default())
-    }
-}
-
-/// How many events a client has skipped in its leadership.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Skipped(u64);
-
-impl Skipped {
-    pub(super) const HEADER: &str = "Leasewarden-Skipped";
-}
-
-impl<S: Sync> FromRequestParts<S> for Skipped {
-    type Rejection = Problem;
-
-    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
-        let Some(sent) = parts.headers.get(Self::HEADER) else {
-            return Ok(Self(0));
-        };
-        let count = sent.to_str().ok().and_then(|text| text.parse().ok());
-        count.map(Self).ok_or_else(|| {
-            Problem::bad_request(format!("the header {} must be a count, such as 3", Self::HEADER))
-        })
-    }
+fn skipped(headers: &HeaderMap) -> Result<u64, Problem> {
+    let Some(sent) = headers.get(SKIPPED) else {
+        return Ok(0);
+    };
+    let count = sent.to_str().ok().and_then(|text| text.parse().ok());
+    count.ok_or_else(|| Problem::bad_request(format!("the header {SKIPPED} must be a count, such as 3")))
 }
 
 /// How your work has ended.
@@ -196,7 +181,7 @@ impl App {
         &self,
         stream: StreamName,
         instance: String,
-        Skipped(skipped): Skipped,
+        skipped: u64,
         update: impl FnOnce(&mut ClientWork),
     ) -> Result<NoContent, Problem> {
         // Answer a misrouted request with 421, which clients log and retry. They would treat a 409 as the end of their
@@ -231,13 +216,12 @@ impl App {
 
 pub(super) async fn progress(
     State(app): State<Arc<App>>,
-    StreamPath(stream): StreamPath,
-    skipped: Skipped,
-    Json(progress): Json<Progress>,
+    post: Post<Progress>,
 ) -> Result<NoContent, Problem> {
+    let (progress, skipped) = (post.body, skipped(&post.headers)?);
     let age = Duration::from_millis(progress.age_ms.unwrap_or(0));
     let at = Moment::from_origin(app.now().since_origin().saturating_sub(age));
-    app.update_work(stream, progress.instance, skipped, |work| {
+    app.update_work(post.stream, progress.instance, skipped, |work| {
         work.has_begun = true;
         work.leadership.progress_at(at);
         work.leadership.set_problem(progress.problem);
@@ -247,12 +231,8 @@ pub(super) async fn progress(
     })
 }
 
-pub(super) async fn outcome(
-    State(app): State<Arc<App>>,
-    StreamPath(stream): StreamPath,
-    skipped: Skipped,
-    Json(report): Json<Report>,
-) -> Result<NoContent, Problem> {
+pub(super) async fn outcome(State(app): State<Arc<App>>, post: Post<Report>) -> Result<NoContent, Problem> {
+    let (stream, report, skipped) = (post.stream, post.body, skipped(&post.headers)?);
     let ending = report.outcome.with(report.message.as_deref())?;
     if ending == Ending::Stopped && lock(&app.sessions).give_up((stream.clone(), report.instance.clone())) {
         return Ok(NoContent);
