@@ -24,7 +24,7 @@ mod work;
 
 use std::time::{Duration, SystemTime};
 
-use crate::lock::Moment;
+use crate::lock::{LockError, LockState, Moment};
 
 #[cfg(feature = "mongodb")]
 pub use self::mongodb::MongoLockService;
@@ -39,19 +39,25 @@ pub(crate) fn time(millis: i64) -> Option<SystemTime> {
     SystemTime::UNIX_EPOCH.checked_add(Duration::from_millis(u64::try_from(millis).ok()?))
 }
 
+/// The refusal of a request for a lock that another instance holds.
+fn held(lock: LockState) -> LockError {
+    LockError::Held {
+        holder: lock.holder,
+        acquired_at: lock.acquired_at,
+        expires_at: lock.expires_at,
+    }
+}
+
 /// The error of a failed check for readiness. Anybody may ask a probe for its text, so only the log gets the store's address and reply.
 #[cfg(any(feature = "mongodb", feature = "redis"))]
-fn for_probe(error: crate::LockError) -> crate::LockError {
-    use crate::{
-        LockError::ActionRequired,
-        support::{log::emit, telemetry::LOCK},
-    };
+fn for_probe(error: LockError) -> LockError {
+    use crate::support::{log::emit, telemetry::LOCK};
 
-    let ActionRequired(refusal) = error else {
+    let LockError::ActionRequired(refusal) = error else {
         return error;
     };
     emit(move || tracing::warn!(target: LOCK, "{refusal}"));
-    ActionRequired("the store refuses a test write. The log has its reply".to_owned())
+    LockError::ActionRequired("the store refuses a test write. The log has its reply".to_owned())
 }
 
 /// A time in the unit that the stores keep: microseconds since the origin of this process's clock.

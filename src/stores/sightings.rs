@@ -5,7 +5,7 @@
 
 use std::{collections::HashMap, mem, sync::Mutex, time::Duration};
 
-use super::StoredLock;
+use super::{StoredLock, held};
 use crate::{
     lock::{Clock, LockError, LockRequest, LockState, Moment, Phase, SystemClock},
     support::{log::emit, mutex::lock, telemetry::LOCK},
@@ -112,10 +112,6 @@ impl Sightings {
                 );
             });
         }
-        Err(LockError::Held {
-            holder: seen.leader.holder.clone(),
-            acquired_at: seen.leader.acquired_at,
-            expires_at: seen.leader.expires_at,
-        })
+        Err(held(seen.leader.clone()))
     }
 }

@@ -30,12 +30,8 @@ impl StoredLock {
 
     /// Whether the record of the work counts any failures, of the last leadership or of earlier ones.
     pub(crate) fn has_failures(&self) -> bool {
-        has_failures(self.work.as_ref())
+        self.work.as_ref().is_some_and(|work| work.failures > 0)
     }
-}
-
-pub(super) fn has_failures(work: Option<&WorkRecord>) -> bool {
-    work.is_some_and(|work| work.failures > 0)
 }
 
 pub(super) fn to_json(work: &WorkRecord) -> Option<String> {

@@ -8,9 +8,12 @@ use std::{
 
 use async_trait::async_trait;
 use futures_util::future::try_join_all;
-use redis::{Cmd, FromRedisValue, InfoDict};
+use redis::InfoDict;
 
-use super::{Admin, Finding};
+use super::{
+    Admin,
+    Finding::{self, Fine, Fix, Hint},
+};
 use crate::{
     lock::{Clock, LockError, LockService, LockState, Phase, StreamName, SystemClock, WorkRecord},
     stores::{
@@ -97,22 +100,17 @@ impl Admin for RedisAdmin {
         let expiry = seen
             .expires_at
             .and_then(|at| at.duration_since(SystemTime::UNIX_EPOCH).ok());
-        let expiry = expiry.unwrap_or_default().as_millis().to_string();
+        let more = ("", false, expiry.unwrap_or_default().as_millis().to_string());
         self.locks
-            .run(
-                "release",
-                stream,
-                &seen.holder,
-                SystemClock.now(),
-                ("", false, expiry),
-            )
+            .run("release", stream, &seen.holder, SystemClock.now(), more)
             .await
     }
 
     async fn check(&self) -> Vec<Finding> {
-        let masters = match self.masters().await {
+        let link = &self.locks.link;
+        let masters = match link.masters().await {
             Ok(masters) => masters,
-            Err(error) => return vec![Finding::Fix(error.to_string())],
+            Err(error) => return vec![Fix(error.to_string())],
         };
         let mut findings = self.check_rights().await;
         let has_rights = !findings.iter().any(Finding::is_fix);
@@ -120,19 +118,19 @@ impl Admin for RedisAdmin {
             if has_rights {
                 findings.extend(self.try_write(&master).await);
             }
-            match self.query_at(&master, &redis::cmd("INFO")).await {
-                Ok(info) => findings.extend(check_settings(&master, &self.locks.link.url.kind, &info)),
-                Err(error) if error.to_string().contains("unknown command") => findings.push(Finding::Hint(format!(
+            match link.query_at(&master, &redis::cmd("INFO")).await {
+                Ok(info) => findings.extend(check_settings(&master, &link.url.kind, &info)),
+                Err(error) if error.to_string().contains("unknown command") => findings.push(Hint(format!(
                     "{master} has no command INFO, so eviction and persistence are not checked. Make sure that its maxmemory-policy is \
                      noeviction, or there can be two leaders"
                 ))),
-                Err(error) => findings.push(Finding::Hint(format!(
+                Err(error) => findings.push(Hint(format!(
                     "cannot check eviction and persistence: {error}"
                 ))),
             }
         }
-        if !matches!(self.locks.link.url.kind, Kind::Single) && self.locks.link.url.addresses.len() == 1 {
-            findings.push(Finding::Hint(
+        if !matches!(link.url.kind, Kind::Single) && link.url.addresses.len() == 1 {
+            findings.push(Hint(
                 "the URL has one address, so a replica that starts while it is down must wait. List several, with commas".to_owned(),
             ));
         }
@@ -149,25 +147,11 @@ impl RedisAdmin {
         }
     }
 
-    async fn masters(&self) -> Result<BTreeSet<Address>, LockError> {
-        self.locks
-            .link
-            .call(async { Ok(self.locks.link.topology.borrow().masters()) })
-            .await
-    }
-
-    async fn query_at<T: FromRedisValue>(&self, master: &Address, command: &Cmd) -> Result<T, LockError> {
-        self.locks
-            .link
-            .call(self.locks.link.masters.query(master, command))
-            .await
-    }
-
     /// The streams that have a key, and whether each has its first key, the lock key. Deleting that key does not free the lock.
     async fn scan(&self) -> Result<BTreeMap<StreamName, bool>, LockError> {
         let stream = |key: &str| StreamName::new(key.strip_prefix(&self.locks.prefix)?).ok();
         let mut found = BTreeMap::new();
-        for master in self.masters().await? {
+        for master in self.locks.link.masters().await? {
             let mut cursor = 0_u64;
             loop {
                 let mut scan = redis::cmd("SCAN");
@@ -176,7 +160,7 @@ impl RedisAdmin {
                     .arg(format!("*{}", pattern(&self.locks.prefix)));
                 scan.arg(&["COUNT", "1000", "TYPE", "hash"]);
                 let keys: Vec<Vec<u8>>;
-                (cursor, keys) = self.query_at(&master, &scan).await?;
+                (cursor, keys) = self.locks.link.query_at(&master, &scan).await?;
                 for key in keys.iter().filter_map(|key| str::from_utf8(key).ok()) {
                     if let Some(stream) = stream(key) {
                         found.insert(stream, true);
@@ -235,13 +219,13 @@ impl RedisAdmin {
         let lacks = |command: String| {
             let lacks = format!("the user lacks the right +{command}");
             match &*command {
-                "publish" | "psubscribe" => Finding::Hint(format!(
+                "publish" | "psubscribe" => Hint(format!(
                     "{lacks} or &{channels}, so standbys notice a release up to a second later"
                 )),
-                "evalsha" => Finding::Hint(format!("{lacks}, so each request carries a whole script")),
-                "hpexpireat" => Finding::Hint(format!("{lacks}, so a key stays for each stream")),
-                "scan" => Finding::Hint(format!("{lacks}, so it cannot list the streams")),
-                _ => Finding::Fix(format!("{lacks}. Grant it with ACL SETUSER")),
+                "evalsha" => Hint(format!("{lacks}, so each request carries a whole script")),
+                "hpexpireat" => Hint(format!("{lacks}, so a key stays for each stream")),
+                "scan" => Hint(format!("{lacks}, so it cannot list the streams")),
+                _ => Fix(format!("{lacks}. Grant it with ACL SETUSER")),
             }
         };
         match self
@@ -249,14 +233,14 @@ impl RedisAdmin {
             .eval::<Option<Vec<String>>>(&RIGHTS, &key, &channels)
             .await
         {
-            Ok(Some(missing)) if missing.is_empty() => vec![Finding::Fine(
-                "the user has the rights that locks need".to_owned(),
-            )],
+            Ok(Some(missing)) if missing.is_empty() => {
+                vec![Fine("the user has the rights that locks need".to_owned())]
+            }
             Ok(Some(missing)) => missing.into_iter().map(lacks).collect(),
-            Ok(None) => vec![Finding::Hint(
+            Ok(None) => vec![Hint(
                 "cannot check the rights to commands before Redis 7".to_owned(),
             )],
-            Err(error) => vec![Finding::Fix(error.to_string())],
+            Err(error) => vec![Fix(error.to_string())],
         }
     }
 }
@@ -274,27 +258,27 @@ fn check_settings(master: &Address, kind: &Kind, info: &InfoDict) -> Vec<Finding
         None => format!("Redis {}", field("redis_version")),
     };
     let role = match &*field("role") {
-        "slave" => Finding::Fix(format!(
+        "slave" => Fix(format!(
             "{master} is a replica, so it grants no lock. Connect to its master"
         )),
-        _ => Finding::Fine(format!("{master} is a master, and runs {version}")),
+        _ => Fine(format!("{master} is a master, and runs {version}")),
     };
     let eviction = match &*field("maxmemory_policy") {
-        "noeviction" => Finding::Fine(format!("{master} evicts no lock: maxmemory-policy is noeviction")),
-        policy => Finding::Hint(format!(
+        "noeviction" => Fine(format!("{master} evicts no lock: maxmemory-policy is noeviction")),
+        policy => Hint(format!(
             "{master} may evict the locks of FlowWarden: maxmemory-policy is {policy:?}. If you use it, set noeviction"
         )),
     };
     let persistence = match &*field("aof_enabled") {
-        "1" => Finding::Fine(format!("{master} keeps locks across a restart: appendonly is on")),
-        _ => Finding::Hint(format!(
+        "1" => Fine(format!("{master} keeps locks across a restart: appendonly is on")),
+        _ => Hint(format!(
             "{master} forgets locks when it crashes, so there can be two leaders. Set appendonly yes and appendfsync always"
         )),
     };
     let mut findings = vec![role, eviction, persistence];
     // Only a hint, because a cluster of one shard works with either URL.
     if field("cluster_enabled") == "1" && matches!(kind, Kind::Single) {
-        findings.push(Finding::Hint(format!(
+        findings.push(Hint(format!(
             "{master} is in a cluster, so it grants only the locks of its own slots. Write redis+cluster://"
         )));
     }
@@ -303,7 +287,7 @@ fn check_settings(master: &Address, kind: &Kind, info: &InfoDict) -> Vec<Finding
         && field("cluster_enabled") != "1"
         && field("min_slaves_good_slaves").is_empty()
     {
-        findings.push(Finding::Hint(format!(
+        findings.push(Hint(format!(
             "{master} still grants locks if it is cut off from its replicas. With two replicas or more, set min-replicas-to-write 1"
         )));
     }

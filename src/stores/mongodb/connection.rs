@@ -25,7 +25,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::{
     admission::{Admission, Permit},
     error::{DUPLICATE_KEY, code, explain, is_unauthorized, without_primary},
-    record::{LOCKS, TOKENS},
+    record::{Claim, LOCKS, TOKENS},
     standbys::Standbys,
     work::is_latest,
 };
@@ -62,6 +62,8 @@ pub(crate) struct Connection {
     /// The driver's view of the servers.
     pub(crate) topology: watch::Sender<Option<TopologyDescription>>,
     pub(super) admission: Arc<Admission>,
+    /// The acquisitions that a release must wait for, even if their callers have given up.
+    pub(super) acquisitions: watch::Sender<Vec<Claim>>,
     store: OnceCell<Store>,
     first_login: OnceCell<()>,
 }
@@ -92,8 +94,9 @@ impl Connection {
             admission: Arc::new(Admission::new(pool_size, max_connecting)),
             url,
             process: uuid::Uuid::new_v4().simple().to_string(),
-            standbys: Arc::new(Standbys::new()),
+            standbys: Arc::default(),
             topology: watch::Sender::new(None),
+            acquisitions: watch::Sender::default(),
             store: OnceCell::new(),
             first_login: OnceCell::new(),
         }
@@ -112,13 +115,6 @@ impl Connection {
 
     pub(super) async fn permit(&self) -> Result<Permit, LockError> {
         self.admission.admit_call().await.ok_or_else(|| self.silence())
-    }
-
-    pub(super) async fn acquisition_permits(&self) -> Result<(Permit, Permit), LockError> {
-        self.admission
-            .admit_acquisition()
-            .await
-            .ok_or_else(|| self.silence())
     }
 
     /// Like [`call`](Self::call), for a caller that has its permit.
@@ -158,7 +154,7 @@ impl Connection {
     }
 
     /// The error of a call that has timed out.
-    fn silence(&self) -> LockError {
+    pub(super) fn silence(&self) -> LockError {
         self.without_primary()
             .unwrap_or_else(|| LockError::Unknown(format!("MongoDB {} {LIMIT:?}", LockError::TIMEOUT)))
     }

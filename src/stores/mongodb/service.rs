@@ -7,12 +7,12 @@ use mongodb::{
     bson::{Document, doc},
     error::Error,
 };
-use tokio::{sync::watch, time::timeout};
+use tokio::time::timeout;
 
 use super::{
     admission::Permit,
     connection::{Connection, LIMIT, Store, update},
-    record::{Claim, date, holder, mark_expired, token},
+    record::{Claim, holder, mark_expired, state, token},
     url, work,
 };
 use crate::{
@@ -20,7 +20,7 @@ use crate::{
         Clock, FencingToken, Grant, InstanceId, LockError, LockRequest, LockService, LockState, NotHeld,
         Operation, StreamName, SystemClock, Ttl, WorkReport, lock_service, pause_reason,
     },
-    stores::{StoredLock, micros, work::Entry},
+    stores::{StoredLock, held, micros, work::Entry},
     support::{request_log::log_wait, runtime::runtime, telemetry::LOCK},
 };
 
@@ -38,8 +38,6 @@ use crate::{
 #[derive(Clone)]
 pub struct MongoLockService {
     pub(crate) connection: Arc<Connection>,
-    /// The acquisitions that a release must wait for, even if their callers have given up.
-    acquisitions: watch::Sender<Vec<Claim>>,
 }
 
 impl MongoLockService {
@@ -64,24 +62,11 @@ impl MongoLockService {
         }
         Ok(Self {
             connection: Arc::new(Connection::new(url)),
-            acquisitions: watch::Sender::new(Vec::new()),
         })
     }
 
     pub(crate) fn database(&self) -> Option<&str> {
         self.connection.url.default_database.as_deref()
-    }
-
-    fn claim(&self, request: &LockRequest<'_>) -> Claim {
-        Claim {
-            stream: request.stream.clone(),
-            instance: request.instance.clone(),
-            process: self.connection.process.clone(),
-            ttl: request.ttl,
-            entry: Entry::of(request),
-            replaces: request.replaces,
-            grant: Grant::new(SystemClock.now(), request.ttl, None),
-        }
     }
 
     /// Reads the lock, even if it has expired.
@@ -91,39 +76,51 @@ impl MongoLockService {
         Ok(lock.as_ref().map(work::stored))
     }
 
-    /// Finds out what has become of the leader that this process has seen.
-    async fn look(&self, store: &Store, stream: &StreamName) -> Result<(), Error> {
-        if let Some(lock) = read(store, stream).await? {
-            self.connection.see_term(stream.as_str(), &lock);
-        } else {
-            let last_token = store.last_token(stream.as_str()).await?;
-            self.connection
-                .standbys
-                .sightings
-                .see_free(stream.as_str(), last_token);
-        }
-        Ok(())
-    }
-
     /// Releases the lock that matches the filter `lock`, on behalf of its holder. Returns whether there was one.
     pub(crate) async fn release_found(&self, lock: Document) -> Result<bool, LockError> {
         self.connection
             .call(|store| delete(store, lock, None, None))
             .await
     }
+}
 
-    async fn acquire(&self, request: &LockRequest<'_>) -> Result<Grant, LockError> {
-        if self.connection.admission.is_full() {
+impl Connection {
+    fn claim(&self, request: &LockRequest<'_>) -> Claim {
+        Claim {
+            stream: request.stream.clone(),
+            instance: request.instance.clone(),
+            process: self.process.clone(),
+            ttl: request.ttl,
+            entry: Entry::of(request),
+            replaces: request.replaces,
+            grant: Grant::new(SystemClock.now(), request.ttl, None),
+        }
+    }
+
+    /// Finds out what has become of the leader that this process has seen.
+    async fn look(&self, store: &Store, stream: &StreamName) -> Result<(), Error> {
+        if let Some(lock) = read(store, stream).await? {
+            self.see_term(stream.as_str(), &lock);
+        } else {
+            let last_token = store.last_token(stream.as_str()).await?;
+            self.standbys.sightings.see_free(stream.as_str(), last_token);
+        }
+        Ok(())
+    }
+
+    async fn acquire(self: &Arc<Self>, request: &LockRequest<'_>) -> Result<Grant, LockError> {
+        if self.admission.is_full() {
             log_wait(request.stream, "all connections to MongoDB are in use");
         }
-        let mut permits = self.connection.acquisition_permits().await?;
-        let sightings = &self.connection.standbys.sightings;
+        let permits = self.admission.admit_acquisition().await;
+        let mut permits = permits.ok_or_else(|| self.silence())?;
+        let sightings = &self.standbys.sightings;
         if sightings.check(request).is_err() {
             // Read with the permits of the acquisition, so that renewals overtake these reads too.
-            let (service, stream) = (self.clone(), request.stream.clone());
+            let (connection, stream) = (Arc::clone(self), request.stream.clone());
             permits = detached(async move {
-                let look = |store| service.look(store, &stream);
-                service.connection.call_with(&permits.1, look).await?;
+                let look = |store| connection.look(store, &stream);
+                connection.call_with(&permits.1, look).await?;
                 Ok(permits)
             })
             .await?;
@@ -131,13 +128,13 @@ impl MongoLockService {
         }
         let (acquisition_permit, permit) = permits;
         // Create the claim only after the wait for permits, so that the wait does not shorten the grant.
-        let (service, claim) = (self.clone(), self.claim(request));
+        let (connection, claim) = (Arc::clone(self), self.claim(request));
         self.acquisitions.send_modify(|claims| claims.push(claim.clone()));
         detached(async move {
-            let mut sending = pin!(service.send(permit, &claim, false));
+            let mut sending = pin!(connection.send(permit, &claim, false));
             let in_time = timeout(LIMIT, &mut sending).await;
             // Only the first write creates a record, and it has ended by now. So a release need not wait for the others.
-            service
+            connection
                 .acquisitions
                 .send_modify(|claims| claims.retain(|other| *other != claim));
             let answer = match in_time {
@@ -145,34 +142,31 @@ impl MongoLockService {
                 Err(_) => sending.await,
             };
             if matches!(answer, Err(LockError::Unknown(_))) {
-                service
-                    .connection
-                    .admission
-                    .start_slowly(Some(acquisition_permit));
+                connection.admission.start_slowly(Some(acquisition_permit));
             }
             answer
         })
         .await
     }
 
-    async fn extend(&self, request: &LockRequest<'_>) -> Result<Grant, LockError> {
-        let (service, claim) = (self.clone(), self.claim(request));
-        let permit = self.connection.permit().await?;
+    async fn extend(self: &Arc<Self>, request: &LockRequest<'_>) -> Result<Grant, LockError> {
+        let (connection, claim) = (Arc::clone(self), self.claim(request));
+        let permit = self.permit().await?;
         detached(async move {
-            let answer = service.send(permit, &claim, true).await;
+            let answer = connection.send(permit, &claim, true).await;
             // Many locks may expire soon, and their standbys would then all ask at once.
             if matches!(answer, Err(LockError::Unknown(_))) {
-                service.connection.admission.start_slowly(None);
+                connection.admission.start_slowly(None);
             }
             answer
         })
         .await
     }
 
-    async fn free(&self, request: &LockRequest<'_>) -> Result<(), LockError> {
+    async fn free(self: &Arc<Self>, request: &LockRequest<'_>) -> Result<(), LockError> {
         // Wait for our earlier acquisitions first. A release leaves no record that could refuse one that arrives after it.
         let (stream, instance, now) = (request.stream, request.instance, SystemClock.now());
-        self.connection.standbys.sightings.see_own_release(request);
+        self.standbys.sightings.see_own_release(request);
         let is_earlier =
             |claim: &Claim| claim.stream == *stream && claim.instance == *instance && claim.grant.sent <= now;
         let mut acquisitions = self.acquisitions.subscribe();
@@ -180,7 +174,7 @@ impl MongoLockService {
             .wait_for(|claims| !claims.iter().any(is_earlier))
             .await;
         // Do not delete a newer record: if this request arrives late, the instance may have acquired the lock again.
-        let is_another_process = doc! { "leasewarden.process": { "$ne": &self.connection.process } };
+        let is_another_process = doc! { "leasewarden.process": { "$ne": &self.process } };
         let is_not_late = doc! { "leasewarden.sent": { "$lte": micros(now) } };
         let lock = doc! {
             "_id": stream.as_str(),
@@ -188,7 +182,7 @@ impl MongoLockService {
             "$or": [is_another_process, is_not_late],
         };
         let (entry, report) = (Entry::of(request), request.report.clone());
-        let (connection, permit) = (Arc::clone(&self.connection), self.connection.permit().await?);
+        let (connection, permit) = (Arc::clone(self), self.permit().await?);
         detached(async move {
             let deleted = connection.call_with(&permit, |store| {
                 delete(store, lock, entry.as_ref(), report.as_ref())
@@ -198,8 +192,13 @@ impl MongoLockService {
         .await
     }
 
-    async fn send(&self, permit: Permit, claim: &Claim, only_renews: bool) -> Result<Grant, LockError> {
-        let (lock, grant) = write(&self.connection, &permit, claim, only_renews).await?;
+    async fn send(
+        self: &Arc<Self>,
+        permit: Permit,
+        claim: &Claim,
+        only_renews: bool,
+    ) -> Result<Grant, LockError> {
+        let (lock, grant) = self.write(&permit, claim, only_renews).await?;
         let Some(lock) = lock else {
             return Err(LockError::NotHeld(NotHeld::Released));
         };
@@ -213,14 +212,57 @@ impl MongoLockService {
         } else {
             // A renewal is also refused by a lock that has expired.
             if !only_renews {
-                self.connection.see_term(claim.stream.as_str(), &lock);
+                self.see_term(claim.stream.as_str(), &lock);
             }
-            LockError::Held {
-                holder: holder(&lock),
-                acquired_at: date(&lock, "acquiredAt"),
-                expires_at: date(&lock, "expiresAt"),
-            }
+            held(state(&lock))
         })
+    }
+
+    /// Returns the record, and the grant if there is one. Each write has its own time limit, because the driver takes a connection anew
+    /// for each, and may have to wait for the server to admit it.
+    async fn write(
+        self: &Arc<Self>,
+        permit: &Permit,
+        claim: &Claim,
+        only_renews: bool,
+    ) -> Result<(Option<Document>, Option<Grant>), LockError> {
+        let stream = claim.stream.as_str();
+        let (record, change) = (doc! { "_id": stream }, claim.change(only_renews));
+        let sent = Instant::now();
+        let lock = self
+            .call_with(permit, |store| update(&store.locks, record, change, !only_renews))
+            .await?;
+        self.admission.count_write(sent.elapsed());
+        let Some(acquired) = lock.as_ref().filter(|lock| claim.is_granted(lock)) else {
+            return Ok((lock, None));
+        };
+        if let token @ Some(_) = token(acquired) {
+            return Ok((lock, Some(Grant { token, ..claim.grant })));
+        }
+        // The token is created only now, so it is higher than those of all earlier holders. It counts only if this instance still has the lock,
+        // because the next holder may already have a lower one. That is why an acquisition takes three writes.
+        let drawn = self.call_with(permit, |store| async {
+            let drawn = store.next_token(stream).await;
+            if drawn.is_err() && !only_renews && pause_reason(claim.instance.as_str()).is_none() {
+                // Free the lock for others, because this instance cannot lead (it may lack a right). A pause stays: it may have replaced a holder.
+                let _ = store.locks.delete_one(claim.record()).await;
+            }
+            drawn
+        });
+        let drawn = drawn.await?.unwrap_or_default();
+        // The grant counts from the last write. On a slow server, the earlier ones would otherwise use it up.
+        let drawn_token = drawn.get_i64("token").ok().and_then(FencingToken::new);
+        let grant = Grant::new(SystemClock.now(), claim.ttl, drawn_token);
+        let mut keep = claim.completion(&grant);
+        let goes_on = claim.entry.as_ref().is_some_and(|entry| !entry.ends_failures);
+        if let Some(earlier) = work::carried(&drawn).filter(|_| goes_on) {
+            keep.insert("leasewarden.earlier", earlier);
+        }
+        let keep = doc! { "$set": keep };
+        let kept = self
+            .call_with(permit, |store| update(&store.locks, claim.record(), keep, false))
+            .await?;
+        Ok((lock, kept.as_ref().and_then(token).map(|_| grant)))
     }
 }
 
@@ -236,53 +278,6 @@ async fn detached<T: Send + 'static>(
 ) -> Result<T, LockError> {
     let answer = runtime().spawn(call).await;
     answer.map_err(|error| LockError::Unknown(error.to_string()))?
-}
-
-/// Returns the record, and the grant if there is one. Each write has its own time limit, because the driver takes a connection anew
-/// for each, and may have to wait for the server to admit it.
-async fn write(
-    connection: &Arc<Connection>,
-    permit: &Permit,
-    claim: &Claim,
-    only_renews: bool,
-) -> Result<(Option<Document>, Option<Grant>), LockError> {
-    let stream = claim.stream.as_str();
-    let (record, change) = (doc! { "_id": stream }, claim.change(only_renews));
-    let sent = Instant::now();
-    let lock = connection
-        .call_with(permit, |store| update(&store.locks, record, change, !only_renews))
-        .await?;
-    connection.admission.count_write(sent.elapsed());
-    let Some(acquired) = lock.as_ref().filter(|lock| claim.is_granted(lock)) else {
-        return Ok((lock, None));
-    };
-    if let token @ Some(_) = token(acquired) {
-        return Ok((lock, Some(Grant { token, ..claim.grant })));
-    }
-    // The token is created only now, so it is higher than those of all earlier holders. It counts only if this instance still has the lock,
-    // because the next holder may already have a lower one. That is why an acquisition takes three writes.
-    let drawn = connection.call_with(permit, |store| async {
-        let drawn = store.next_token(stream).await;
-        if drawn.is_err() && !only_renews && pause_reason(claim.instance.as_str()).is_none() {
-            // Free the lock for others, because this instance cannot lead (it may lack a right). A pause stays: it may have replaced a holder.
-            let _ = store.locks.delete_one(claim.record()).await;
-        }
-        drawn
-    });
-    let drawn = drawn.await?.unwrap_or_default();
-    // The grant counts from the last write. On a slow server, the earlier ones would otherwise use it up.
-    let drawn_token = drawn.get_i64("token").ok().and_then(FencingToken::new);
-    let grant = Grant::new(SystemClock.now(), claim.ttl, drawn_token);
-    let mut keep = claim.completion(&grant);
-    let goes_on = claim.entry.as_ref().is_some_and(|entry| !entry.ends_failures);
-    if let Some(earlier) = work::carried(&drawn).filter(|_| goes_on) {
-        keep.insert("leasewarden.earlier", earlier);
-    }
-    let keep = doc! { "$set": keep };
-    let kept = connection
-        .call_with(permit, |store| update(&store.locks, claim.record(), keep, false))
-        .await?;
-    Ok((lock, kept.as_ref().and_then(token).map(|_| grant)))
 }
 
 /// Deletes the record that matches `lock`, and returns whether there was one. That takes one request, unless there are failures to keep.
@@ -311,9 +306,9 @@ lock_service!(
     impl LockService for MongoLockService {
         async fn lock_request(&self, request: LockRequest<'_>) -> Result<Option<Grant>, LockError> {
             match request.operation {
-                Operation::Acquire => self.acquire(&request).await.map(Some),
-                Operation::Renew => self.extend(&request).await.map(Some),
-                Operation::Release => self.free(&request).await.map(|()| None),
+                Operation::Acquire => self.connection.acquire(&request).await.map(Some),
+                Operation::Renew => self.connection.extend(&request).await.map(Some),
+                Operation::Release => self.connection.free(&request).await.map(|()| None),
             }
         }
 

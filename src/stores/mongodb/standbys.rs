@@ -56,6 +56,7 @@ struct Followed {
     idle_polls: u8,
 }
 
+#[derive(Default)]
 pub(super) struct Standbys {
     followed: Mutex<HashMap<String, Followed>>,
     pub(super) sightings: Sightings,
@@ -66,15 +67,6 @@ pub(super) struct Standbys {
 }
 
 impl Standbys {
-    pub(super) fn new() -> Self {
-        Self {
-            followed: Mutex::default(),
-            sightings: Sightings::default(),
-            asks: OnceLock::new(),
-            exist: CancellationToken::new(),
-        }
-    }
-
     /// Remembers the leader of a lock that a request has returned.
     pub(super) fn see(&self, stream: &str, lock: &Document) {
         self.sightings.see(stream, &stored(lock), last_write(lock));

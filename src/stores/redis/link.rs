@@ -1,6 +1,7 @@
 //! Sends each command to the master of its key, and follows failovers.
 
 use std::{
+    collections::BTreeSet,
     sync::{Arc, Weak},
     time::Duration,
 };
@@ -41,10 +42,10 @@ const REDIRECTS: usize = 20;
 pub(crate) struct Link {
     pub(crate) url: Url,
     /// The connections for locks.
-    pub(crate) masters: Pool,
+    masters: Pool,
     /// The connections for discovery. One discovery runs at a time, so that an older result never replaces a newer one.
     peers: Mutex<Peers>,
-    pub(crate) topology: watch::Sender<Topology>,
+    topology: watch::Sender<Topology>,
     /// Whether `topology` was discovered after the last error.
     discovered: Cached<()>,
     /// Broadcasts the keys of locks that may be free now.
@@ -122,6 +123,19 @@ impl Link {
         self.send(key, Request::Command(command)).await
     }
 
+    /// Sends a command to one of the [`masters`](Self::masters).
+    pub(crate) async fn query_at<T: FromRedisValue>(
+        self: &Arc<Self>,
+        master: &Address,
+        command: &Cmd,
+    ) -> Result<T, LockError> {
+        self.call(self.masters.query(master, command)).await
+    }
+
+    pub(crate) async fn masters(self: &Arc<Self>) -> Result<BTreeSet<Address>, LockError> {
+        self.call(async { Ok(self.topology.borrow().masters()) }).await
+    }
+
     /// Like [`query`](Self::query), for any request.
     pub(super) async fn send<T: FromRedisValue>(
         self: &Arc<Self>,
@@ -143,7 +157,7 @@ impl Link {
     }
 
     /// Runs `request` once the topology is known. After an error, the next call discovers the topology again.
-    pub(crate) async fn call<T>(
+    async fn call<T>(
         self: &Arc<Self>,
         request: impl Future<Output = Result<T, LockError>>,
     ) -> Result<T, LockError> {

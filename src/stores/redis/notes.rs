@@ -57,8 +57,10 @@ impl Backend for RedisLockService {
         self.eval(&SCRIPT, &self.prefix, arguments).await
     }
 
+    /// Redis keeps the last token after a release.
     async fn has_stream(&self, stream: &StreamName) -> Result<bool, LockError> {
-        self.has_trace(stream).await
+        let (_, is_held, _, _, _, token, ..) = self.read(stream).await?;
+        Ok(is_held || token > 0)
     }
 
     fn can_check_permissions(&self) -> bool {

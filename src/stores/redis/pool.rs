@@ -38,7 +38,7 @@ pub(super) struct Settings {
     pub(super) on_message: Arc<dyn Fn(Msg) + Send + Sync>,
 }
 
-pub(crate) struct Pool {
+pub(super) struct Pool {
     settings: Settings,
     connections: Mutex<BTreeMap<Address, Cached<Arc<Connection>>>>,
 }
@@ -51,7 +51,7 @@ impl Pool {
         }
     }
 
-    pub(crate) async fn query<T: FromRedisValue>(
+    pub(super) async fn query<T: FromRedisValue>(
         &self,
         address: &Address,
         command: &Cmd,

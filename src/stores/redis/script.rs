@@ -23,20 +23,14 @@ impl Script {
 
     /// `arguments` begin with the number of keys.
     pub(super) fn by_hash(&self, arguments: impl ToRedisArgs) -> Cmd {
-        let mut command = redis::cmd("EVALSHA");
-        command
-            .arg(
-                self.hash
-                    .get_or_init(|| HEXLOWER.encode(&Sha1::digest(self.source))),
-            )
-            .arg(arguments);
-        command
+        let hash = self
+            .hash
+            .get_or_init(|| HEXLOWER.encode(&Sha1::digest(self.source)));
+        redis::cmd("EVALSHA").arg(hash).arg(arguments).take()
     }
 
     /// After this command, the server knows the hash too.
     pub(super) fn in_full(&self, arguments: impl ToRedisArgs) -> Cmd {
-        let mut command = redis::cmd("EVAL");
-        command.arg(self.source).arg(arguments);
-        command
+        redis::cmd("EVAL").arg(self.source).arg(arguments).take()
     }
 }

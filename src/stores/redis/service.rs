@@ -20,7 +20,7 @@ use crate::{
         Clock, FencingToken, Grant, InstanceId, LockError, LockRequest, LockService, LockState, Moment,
         NotHeld, Operation, StreamName, SystemClock, Ttl, lock_service,
     },
-    stores::{StoredLock, micros, sightings::LastWrite, time, work::Entry},
+    stores::{StoredLock, held, micros, sightings::LastWrite, time, work::Entry},
     support::telemetry::LOCK,
 };
 
@@ -177,8 +177,11 @@ impl RedisLockService {
 
     /// Reads the lock, even if it has expired or was released.
     pub(crate) async fn stored(&self, stream: &StreamName) -> Result<Option<StoredLock>, LockError> {
-        let answer = self.run("read", stream, "", SystemClock.now(), "").await?;
-        Ok(self.learn(stream, answer))
+        Ok(self.learn(stream, self.read(stream).await?))
+    }
+
+    pub(super) async fn read(&self, stream: &StreamName) -> Result<Answer, LockError> {
+        self.run("read", stream, "", SystemClock.now(), "").await
     }
 
     /// Returns the lock that a read or a refusal shows, and remembers its leader.
@@ -204,13 +207,6 @@ impl RedisLockService {
         Some(lock)
     }
 
-    /// Whether the lock is held, or Redis still has its last token.
-    pub(super) async fn has_trace(&self, stream: &StreamName) -> Result<bool, LockError> {
-        let (_, is_held, _, _, _, token, ..): Answer =
-            self.run("read", stream, "", SystemClock.now(), "").await?;
-        Ok(is_held || token > 0)
-    }
-
     async fn claim(&self, request: &LockRequest<'_>, entry: &str) -> Result<Grant, LockError> {
         let sightings = &self.link.sightings;
         if request.operation == Operation::Acquire && sightings.check(request).is_err() {
@@ -234,11 +230,7 @@ impl RedisLockService {
         Err(
             match self.learn(request.stream, answer).and_then(StoredLock::record) {
                 Some(lock) if lock.holder == instance.as_str() => LockError::NotHeld(NotHeld::Expired),
-                Some(lock) if !lock.expired => LockError::Held {
-                    holder: lock.holder,
-                    acquired_at: lock.acquired_at,
-                    expires_at: lock.expires_at,
-                },
+                Some(lock) if !lock.expired => held(lock),
                 _ => LockError::NotHeld(NotHeld::Released),
             },
         )

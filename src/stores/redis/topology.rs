@@ -25,7 +25,7 @@ use crate::LockError;
 const SECOND_OPINION: Duration = Duration::from_millis(250);
 
 #[derive(Clone, Default, PartialEq)]
-pub(crate) struct Topology {
+pub(super) struct Topology {
     shards: Vec<(RangeInclusive<u16>, Address)>,
     /// The configuration epoch, which Sentinel raises with each failover.
     pub(super) epoch: u64,
@@ -42,7 +42,7 @@ impl Topology {
             .find_map(|(slots, master)| slots.contains(&slot).then_some(master))
     }
 
-    pub(crate) fn masters(&self) -> BTreeSet<Address> {
+    pub(super) fn masters(&self) -> BTreeSet<Address> {
         self.shards.iter().map(|(_, master)| master.clone()).collect()
     }
 
@@ -50,10 +50,8 @@ impl Topology {
     pub(super) async fn discover(&self, url: &Url, pool: &Pool) -> Result<Self, LockError> {
         let servers: BTreeSet<_> = self.peers.iter().chain(&url.addresses).collect();
         pool.retain(|server| servers.contains(server));
-        let mut answers = FuturesUnordered::new();
-        for server in servers {
-            answers.push(self.ask(url, pool, server));
-        }
+        let ask = |server| self.ask(url, pool, server);
+        let mut answers: FuturesUnordered<_> = servers.into_iter().map(ask).collect();
         let mut errors = Vec::new();
         let first = loop {
             match answers.next().await {

@@ -49,6 +49,13 @@ pub(crate) fn folder(file: &Path) -> &Path {
     file.parent().unwrap_or(file)
 }
 
+/// The path of a file that belongs to `file`, such as its journal.
+pub(super) fn with_suffix(file: &Path, suffix: &str) -> PathBuf {
+    let mut path = file.as_os_str().to_owned();
+    path.push(suffix);
+    path.into()
+}
+
 /// Creates a missing file with the mode of `model`, and with its group and owner if this user may set them. Otherwise, one
 /// `sudo leasewarden pause` would leave a file that no replica can use. If this fails, [`connect`] reports why.
 pub(super) fn create_like(file: &Path, model: &Path) -> io::Result<()> {
@@ -151,11 +158,7 @@ fn obstacle(file: &Path) -> Option<String> {
 
     let file = file.canonicalize().unwrap_or_else(|_| file.to_owned());
     // Another program may have switched the file to a write-ahead log.
-    let files = ["", "-journal", "-wal", "-shm"].map(|suffix| {
-        let mut path = file.clone().into_os_string();
-        path.push(suffix);
-        PathBuf::from(path)
-    });
+    let files = ["", "-journal", "-wal", "-shm"].map(|suffix| with_suffix(&file, suffix));
     let paths = files.iter().map(PathBuf::as_path).chain([folder(&file)]);
     let is_denied =
         |path: &&Path| access(*path, Access::READ_OK | Access::WRITE_OK) == Err(rustix::io::Errno::ACCESS);

@@ -1,7 +1,7 @@
 //! Stores the notes of replicas. They have a file of their own, so that reading them never blocks a lock request.
 
 use std::{
-    path::{Path, PathBuf},
+    path::Path,
     time::{Duration, SystemTime},
 };
 
@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use rusqlite::Connection;
 
 use super::{
-    file::{connect, create_like, explain},
+    file::{connect, create_like, explain, with_suffix},
     queue::POLL_INTERVAL,
     service::SqliteLockService,
 };
@@ -28,16 +28,6 @@ const READ: &str = "SELECT slot, abs(?1 - written) AS age, note FROM notes WHERE
 
 const WRITE: &str = "INSERT INTO notes VALUES (?1, ?2, ?3, ?4)
     ON CONFLICT DO UPDATE SET writer = ?2, written = ?3, note = ?4 WHERE writer = ?2 OR abs(?3 - written) >= ?5";
-
-/// The path of the notes. It follows symbolic links, so that all processes that share the locks also share the notes.
-fn notes_file(locks: &Path) -> PathBuf {
-    let mut file = locks
-        .canonicalize()
-        .unwrap_or_else(|_| locks.to_owned())
-        .into_os_string();
-    file.push("-notes");
-    file.into()
-}
 
 fn open(file: &Path) -> rusqlite::Result<Connection> {
     let connection = connect(file)?;
@@ -58,7 +48,8 @@ impl SqliteLockService {
     ) -> Result<T, LockError> {
         let locks = self.file.clone();
         let done = runtime().spawn_blocking(move || {
-            let file = notes_file(&locks);
+            // Follow symbolic links, so that all processes that share the locks also share the notes.
+            let file = with_suffix(locks.canonicalize().as_deref().unwrap_or(&locks), "-notes");
             work(&file).map_err(|error| explain(&file, &error))
         });
         done.await
@@ -118,8 +109,6 @@ impl Backend for SqliteLockService {
         &self,
         stream: &StreamName,
     ) -> Result<Option<(LockState, WorkRecord)>, LockError> {
-        let stream = stream.clone();
-        let stored = self.queue.call(move |_, table| table.stored(&stream)).await?;
-        Ok(stored.and_then(StoredLock::record_with_work))
+        Ok(self.stored(stream).await?.and_then(StoredLock::record_with_work))
     }
 }

@@ -9,7 +9,7 @@ use std::{
 
 use uuid::Uuid;
 
-use super::file::folder;
+use super::file::{folder, with_suffix};
 use crate::support::process_lock::{ProcessLock, open_ended};
 
 pub(super) struct ProcessFile {
@@ -54,9 +54,7 @@ pub(super) fn remove_ended(lock_file: &Path, is_needed: impl Fn(&str) -> bool) {
 }
 
 fn path(lock_file: &Path, uuid: Uuid) -> PathBuf {
-    let mut path = lock_file.as_os_str().to_owned();
-    path.push(format!("-process-{}", uuid.simple()));
-    path.into()
+    with_suffix(lock_file, &format!("-process-{}", uuid.simple()))
 }
 
 #[cfg(unix)]

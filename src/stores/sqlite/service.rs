@@ -52,6 +52,12 @@ impl SqliteLockService {
             file: file.into(),
         })
     }
+
+    /// Reads the lock, even if it has expired or was released.
+    pub(super) async fn stored(&self, stream: &StreamName) -> Result<Option<StoredLock>, LockError> {
+        let stream = stream.clone();
+        self.queue.call(move |_, table| table.stored(&stream)).await
+    }
 }
 
 lock_service!(
@@ -61,12 +67,7 @@ lock_service!(
             let sent = SystemClock.now();
             let answer = self.queue.call(move |contender, table| {
                 // Rebuild the request from owned values, because the thread cannot borrow from the caller.
-                let request = LockRequest {
-                    crash_takeover: request.crash_takeover,
-                    report: request.report,
-                    replaces: request.replaces,
-                    ..LockRequest::new(request.operation, &stream, &instance, request.ttl)
-                };
+                let request = LockRequest { stream: &stream, instance: &instance, ..request };
                 Ok(match request.operation {
                     Operation::Acquire => contender.acquire(table, &request, sent)?.map(Some),
                     Operation::Renew => contender.renew(table, &request, sent)?.map(Some),
@@ -80,9 +81,7 @@ lock_service!(
         }
 
         async fn record(&self, stream: &StreamName) -> Result<Option<LockState>, LockError> {
-            let stream = stream.clone();
-            let stored = self.queue.call(move |_, table| table.stored(&stream)).await?;
-            Ok(stored.and_then(StoredLock::record))
+            Ok(self.stored(stream).await?.and_then(StoredLock::record))
         }
 
         async fn changed(&self, stream: &StreamName, _: &InstanceId, held: bool) {

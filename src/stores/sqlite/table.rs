@@ -13,8 +13,8 @@ use crate::{
         WorkRecord, WorkReport, pause_reason,
     },
     stores::{
-        StoredLock, micros, millis, time,
-        work::{from_json, has_failures, to_json},
+        StoredLock, held, micros, millis, time,
+        work::{from_json, to_json},
     },
 };
 
@@ -95,10 +95,16 @@ impl Record {
     }
 
     pub(super) fn held(self) -> LockError {
-        LockError::Held {
+        held(self.state(false))
+    }
+
+    fn state(self, expired: bool) -> LockState {
+        LockState {
             holder: self.holder,
             acquired_at: time(self.acquired_at),
             expires_at: time(self.expires_at),
+            token: FencingToken::new(self.token),
+            expired,
         }
     }
 }
@@ -154,16 +160,13 @@ impl<'a> Table<'a> {
     }
 
     pub(crate) fn stored(&mut self, stream: &StreamName) -> Result<Option<StoredLock>> {
-        Ok(self.row(stream)?.map(|record| StoredLock {
-            is_released: record.is_released(),
-            work: record.work(),
-            state: LockState {
-                expired: record.is_released() || !self.is_held(&record),
-                acquired_at: time(record.acquired_at),
-                expires_at: time(record.expires_at),
-                token: FencingToken::new(record.token),
-                holder: record.holder,
-            },
+        Ok(self.row(stream)?.map(|record| {
+            let expired = record.is_released() || !self.is_held(&record);
+            StoredLock {
+                is_released: record.is_released(),
+                work: record.work(),
+                state: record.state(expired),
+            }
         }))
     }
 
@@ -322,15 +325,10 @@ impl<'a> Table<'a> {
             return Ok(());
         };
         let work = WorkRecord::next(record.work().as_ref(), report);
-        if has_failures(work.as_ref()) {
+        if let Some(work) = work.filter(|work| work.failures > 0) {
             self.add_work_column()?;
             let wall = millis(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default());
-            let values = (
-                stream.as_str(),
-                micros(SystemClock.now()),
-                wall,
-                work.as_ref().and_then(to_json),
-            );
+            let values = (stream.as_str(), micros(SystemClock.now()), wall, to_json(&work));
             return self.connection.execute(KEEP_RELEASED, values).map(drop);
         }
         self.delete("stream = ?1", stream.as_str())
