@@ -10,7 +10,10 @@ use std::{
 
 use rusqlite::{Connection, OpenFlags, Result};
 
-use super::{Admin, Finding};
+use super::{
+    Admin,
+    Finding::{self, Fine, Fix, Hint},
+};
 use crate::{
     LockError, LockService, LockState, StreamName,
     stores::{
@@ -21,6 +24,11 @@ use crate::{
         },
     },
 };
+
+/// How many locks are read in one transaction.
+const PAGE: usize = 500;
+
+const LOCKED_STREAMS: &str = "SELECT stream FROM locks";
 
 /// A lock file that may not exist yet. Reading does not create it, so a misspelt path leaves nothing behind.
 pub(crate) struct LockFile {
@@ -105,17 +113,15 @@ impl Admin for LockFile {
 
     async fn records(&self) -> Result<BTreeMap<StreamName, StoredLock>, LockError> {
         let mut records = BTreeMap::new();
-        let mut last = Some(String::new());
-        while let Some(after) = last {
-            let page = self.call(move |table| page(table, &after)).await?;
-            records.extend(page.records);
-            last = page.last;
+        let streams = self.call(|table| streams(table, LOCKED_STREAMS)).await?;
+        for page in streams.chunks(PAGE).map(<[_]>::to_vec) {
+            records.extend(self.call(|table| read_all(table, page)).await?);
         }
         Ok(records)
     }
 
     async fn names(&self) -> Result<BTreeSet<StreamName>, LockError> {
-        self.call(|table| names(table)).await
+        self.call(names).await
     }
 
     async fn now(&self) -> Result<SystemTime, LockError> {
@@ -141,79 +147,67 @@ impl Admin for LockFile {
             // Report an unusable location only if the folder exists. The default folder may be missing until the first leader creates it.
             let is_in_place = folder(&self.path).exists();
             return match locate(&self.path) {
-                Err(error) if is_in_place => vec![Finding::Fix(error.to_string())],
-                _ => vec![Finding::Hint(unused), rights(&self.path)],
+                Err(error) if is_in_place => vec![Fix(error.to_string())],
+                _ => vec![Hint(unused), rights(&self.path)],
             };
         }
-        let findings = self.call(|table| check(table)).await;
-        let mut findings = findings.unwrap_or_else(|error| vec![Finding::Fix(error.to_string())]);
+        let findings = self.call(check).await;
+        let mut findings = findings.unwrap_or_else(|error| vec![Fix(error.to_string())]);
         if !findings.iter().any(Finding::is_fix) {
             findings.push(Finding::of_write(
                 "the lock file",
-                self.call(|table| rewrite_header(table)).await,
+                self.call(rewrite_header).await,
             ));
         }
         findings
     }
 }
 
-#[derive(Default)]
-struct Page {
-    records: Vec<(StreamName, StoredLock)>,
-    /// The name after which the next page begins. `None` at the end.
-    last: Option<String>,
-}
-
-fn page(table: &mut Table<'_>, after: &str) -> Result<Page> {
-    let mut names = table
-        .connection
-        .prepare("SELECT stream FROM locks WHERE stream > ?1 ORDER BY stream LIMIT 500")?;
-    let names: Vec<String> = names
-        .query_map([after], |row| row.get(0))?
-        .collect::<Result<_>>()?;
-    let last = names.last().cloned();
+fn read_all(table: &mut Table<'_>, streams: Vec<StreamName>) -> Result<Vec<(StreamName, StoredLock)>> {
     let mut records = Vec::new();
-    for stream in names.into_iter().flat_map(StreamName::new) {
+    for stream in streams {
         records.extend(table.stored(&stream)?.map(|lock| (stream, lock)));
     }
-    Ok(Page { records, last })
+    Ok(records)
 }
 
-fn names(table: &Table<'_>) -> Result<BTreeSet<StreamName>> {
-    // The table `past_streams` may be missing, because the first release of a lock creates it.
-    let mut past = table
-        .connection
-        .prepare("SELECT 1 FROM sqlite_schema WHERE name = 'past_streams'")?;
-    let query = if past.exists([])? {
-        "SELECT stream FROM locks UNION SELECT stream FROM past_streams"
-    } else {
-        "SELECT stream FROM locks"
-    };
+/// Runs a query for the names of streams, and leaves out invalid ones.
+fn streams(table: &Table<'_>, query: &str) -> Result<Vec<StreamName>> {
     let mut query = table.connection.prepare(query)?;
     let names: Vec<String> = query.query_map([], |row| row.get(0))?.collect::<Result<_>>()?;
     Ok(names.into_iter().flat_map(StreamName::new).collect())
 }
 
+fn names(table: &mut Table<'_>) -> Result<BTreeSet<StreamName>> {
+    // The table `past_streams` may be missing, because the first release of a lock creates it.
+    let past = "SELECT 1 FROM sqlite_schema WHERE name = 'past_streams'";
+    let mut names = BTreeSet::from_iter(streams(table, LOCKED_STREAMS)?);
+    if table.connection.prepare(past)?.exists([])? {
+        names.extend(streams(table, "SELECT stream FROM past_streams")?);
+    }
+    Ok(names)
+}
+
 fn rights(path: &Path) -> Finding {
     let file = path.display();
     if is_writable(path) {
-        Finding::Fine(format!("this user can write to {file} and its folder"))
+        Fine(format!("this user can write to {file} and its folder"))
     } else {
-        Finding::Fix(format!(
+        Fix(format!(
             "this user cannot write to {file} or its folder, so it cannot lead. Allow both, or choose another file"
         ))
     }
 }
 
-fn check(table: &Table<'_>) -> Result<Vec<Finding>> {
+fn check(table: &mut Table<'_>) -> Result<Vec<Finding>> {
     let file = table.file.display();
     let damage: String = table
         .connection
         .query_row("PRAGMA integrity_check(locks)", [], |row| row.get(0))?;
     let integrity = if damage == "ok" {
-        Finding::Fine("the lock file is intact".to_owned())
+        Fine("the lock file is intact".to_owned())
     } else {
-        Finding::Fix(format!(
+        Fix(format!(
             "{file} is damaged: {damage:?}. Delete it while no process uses it"
         ))
     };
@@ -221,7 +215,7 @@ fn check(table: &Table<'_>) -> Result<Vec<Finding>> {
 }
 
 /// Writes a value again that the file already has. Like each write, that needs space for the journal.
-fn rewrite_header(table: &Table<'_>) -> Result<()> {
+fn rewrite_header(table: &mut Table<'_>) -> Result<()> {
     let version: i32 = table
         .connection
         .pragma_query_value(None, "user_version", |row| row.get(0))?;
