@@ -31,8 +31,8 @@ use super::{
 };
 use crate::{
     lock::{
-        Clock, FencingToken, Grant, InstanceId, LockError, LockRequest, LockService, LockState, Moment,
-        Operation, StreamName, Ttl, WorkReport, lock_service, random_below,
+        Clock, Grant, InstanceId, LockError, LockRequest, LockService, LockState, Moment, Operation,
+        StreamName, Ttl, lock_service, random_below,
     },
     support::{mutex::lock, request_log::log_wait},
 };
@@ -50,18 +50,6 @@ fn call_limit(ttl: Ttl) -> Duration {
 
 /// How often a standby polls a Lease that no watch covers.
 pub(super) const POLL: Duration = Duration::from_secs(1);
-
-/// The owned fields of a [`LockRequest`], which can move into the call's task.
-struct Request {
-    operation: Operation,
-    /// `None` for a release.
-    ttl: Option<Ttl>,
-    grace_period: Duration,
-    crash_takeover: bool,
-    report: Option<WorkReport>,
-    replaces: Option<FencingToken>,
-    may_wait: bool,
-}
 
 /// Locks on Kubernetes: one `coordination.k8s.io/v1` Lease for each stream.
 ///
@@ -119,23 +107,20 @@ impl LeaseLockService {
     /// Starts a call. This is not `async`, for the same reason as [`spawn`](Self::spawn).
     fn start_call(
         &self,
-        request: &LockRequest<'_>,
+        request: LockRequest<'_>,
     ) -> impl Future<Output = Result<Option<Grant>, Failure>> + use<> {
         let service = self.clone();
         let stream = self.stream(request.stream);
-        let id = request.instance.clone();
+        let (name, id) = (request.stream.clone(), request.instance.clone());
         let is_release = request.operation == Operation::Release;
-        let call = Request {
-            operation: request.operation,
-            ttl: (!is_release).then_some(request.ttl),
-            grace_period: request.grace_period,
-            crash_takeover: request.crash_takeover,
-            report: request.report.clone(),
-            replaces: request.replaces,
-            may_wait: request.may_wait,
-        };
         self.spawn(async move {
-            let grant = service.run_call(&stream, &id, call).await?;
+            // Rebuild the request from owned values, because the task cannot borrow from the caller.
+            let request = LockRequest {
+                stream: &name,
+                instance: &id,
+                ..request
+            };
+            let grant = service.run_call(&stream, request).await?;
             if is_release {
                 service.forget(stream, &id);
             }
@@ -148,7 +133,7 @@ lock_service!(
     impl LockService for LeaseLockService {
         async fn lock_request(&self, request: LockRequest<'_>) -> Result<Option<Grant>, LockError> {
             self.naming.check(request.stream.as_str())?;
-            self.start_call(&request).await.map_err(|Failure(error, denial)| {
+            self.start_call(request).await.map_err(|Failure(error, denial)| {
                 if let Some(denial) = denial {
                     denial.report();
                 }
@@ -227,11 +212,10 @@ impl LeaseLockService {
     async fn run_call(
         &self,
         stream: &StreamState,
-        id: &InstanceId,
-        request: Request,
+        request: LockRequest<'_>,
     ) -> Result<Option<Grant>, Failure> {
         let operation = request.operation;
-        let own = stream.instance(id, self.clock.now());
+        let own = stream.instance(request.instance, self.clock.now());
         let mut own = own.lock().await; // one call of an instance at a time
         let started = self.clock.now();
         let held_until = own.held_until(started);
@@ -240,7 +224,10 @@ impl LeaseLockService {
             stream.known().releasing(&own);
             stream.changes.notify_waiters();
         }
-        own.begin(operation, request.ttl);
+        own.begin(
+            operation,
+            (operation != Operation::Release).then_some(request.ttl),
+        );
         if operation == Operation::Acquire {
             own.container = None;
             self.announce(stream);
@@ -262,10 +249,9 @@ impl LeaseLockService {
             (_, None) => (Call::Acquisition, limit),
         };
         let retry_at = || self.api.retry_after.end(&stream.lease);
-        let name = stream.known().stream().clone();
         let streams = lock(&self.streams).len();
         let admission = &self.api.admission;
-        let admitted = admission.admit(call, &name, own.ttl, retry_at(), left, streams);
+        let admitted = admission.admit(call, request.stream, own.ttl, retry_at(), left, streams);
         let mut permit = admitted.await?;
         if operation == Operation::Acquire && request.crash_takeover {
             // Read the container's mark for crash takeover only after admission. Such reads run one at a time, so thousands at once would time out.
