@@ -87,11 +87,11 @@ pub(crate) fn clients<const N: usize>(
         .option_layer(config.auth_layer().map_err(invalid)?)
         .layer(config.extra_headers_layer().map_err(invalid)?);
     let namespace = config.default_namespace.clone();
-    let state = State::new(config, current)?;
+    let identity = Identity::new(config, current)?;
     Ok(std::array::from_fn(|_| {
-        let state = Arc::new(Mutex::new(state.clone()));
+        let identity = Arc::new(Mutex::new(identity.clone()));
         let pool = Arc::new(Mutex::new(Pool::new()));
-        let connections = service.service(service_fn(move |request| send(&state, &pool, request)));
+        let connections = service.service(service_fn(move |request| send(&identity, &pool, request)));
         ClientBuilder::new(connections, namespace.clone()).build()
     }))
 }
@@ -166,15 +166,16 @@ fn is_go_away(error: &HttpError) -> bool {
         .any(|h2| h2.is_go_away() && h2.is_remote() && h2.reason() == Some(h2::Reason::NO_ERROR))
 }
 
+/// The credentials of a client's requests, and the connector that presents their certificate.
 #[derive(Clone)]
-struct State {
+struct Identity {
     config: Config,
     current: Current,
     credentials: Credentials,
     connector: Connector,
 }
 
-impl State {
+impl Identity {
     fn new(config: Config, mut current: Current) -> Result<Self, ClusterError> {
         let credentials = current.now.borrow_and_update().clone();
         Ok(Self {
@@ -209,23 +210,23 @@ impl State {
 }
 
 fn send(
-    state: &Mutex<State>,
+    identity: &Mutex<Identity>,
     pool: &Arc<Mutex<Pool<Connection>>>,
     mut request: Request<Body>,
 ) -> BoxFuture<'static, Result<Response<impl HttpBody<Data = Bytes, Error = BoxError> + use<>>, BoxError>> {
     request.headers_mut().entry(USER_AGENT).or_insert(PRODUCT);
-    let mut state = lock(state);
-    state.update(&mut lock(pool));
-    if let Some(authorization) = &state.credentials.authorization {
+    let mut identity = lock(identity);
+    identity.update(&mut lock(pool));
+    if let Some(authorization) = &identity.credentials.authorization {
         request
             .headers_mut()
             .insert(AUTHORIZATION, HeaderValue::clone(authorization));
     }
-    let open = |keep_idle| Connection::new(state.connector.clone(), keep_idle);
+    let open = |keep_idle| Connection::new(identity.connector.clone(), keep_idle);
     let pending = lock(pool).choose(&request, open);
-    let (pool, refused) = (Arc::clone(pool), Arc::clone(&state.current.refused));
+    let (pool, refused) = (Arc::clone(pool), Arc::clone(&identity.current.refused));
     // How long to wait for the next part of a reply.
-    let silence = state.config.read_timeout.unwrap_or(Duration::MAX);
+    let silence = identity.config.read_timeout.unwrap_or(Duration::MAX);
     Box::pin(async move {
         let reply = timeout(silence, pending.connection.send(request)).await?;
         if reply.as_ref().is_err_and(HttpError::is_connect) {

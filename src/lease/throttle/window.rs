@@ -41,11 +41,11 @@ pub(super) type Slot = Option<OwnedSemaphorePermit>;
 
 pub(super) struct Window {
     slots: Arc<Semaphore>,
-    state: Mutex<State>,
+    state: Mutex<Measurements>,
 }
 
 #[derive(Default)]
-struct State {
+struct Measurements {
     /// The number of slots beyond [`SLOTS_MIN`].
     grown: usize,
     /// How long the last successful writes took, the latest one first.
@@ -56,7 +56,7 @@ struct State {
     warned: LastLogged,
 }
 
-impl State {
+impl Measurements {
     /// The delay that all recent writes had. A queue delays every write, so only this part can come from our load.
     fn least_latency(&self) -> Duration {
         self.latencies.iter().copied().min().unwrap_or_default()
