@@ -7,6 +7,7 @@
 //! or its server is broken, but add load to a busy server, so they have a budget.
 
 use std::{
+    mem::DropGuard,
     pin::pin,
     sync::{
         Arc, Mutex,
@@ -25,7 +26,7 @@ use kube::{
 };
 use serde::Deserialize;
 use tokio::{
-    sync::{OwnedSemaphorePermit, Semaphore},
+    sync::Semaphore,
     time::{Instant, sleep},
 };
 
@@ -168,16 +169,18 @@ impl Api {
             sleep(hedge_delay).await;
             Arc::clone(&self.hedge_budget).acquire_owned().await
         });
-        let mut hedge = HedgePermit {
-            permit: None,
-            keep_for: limit.min(HEDGE_DELAY_MAX),
-        };
+        // The permit goes back to the budget only some time after the request has ended or was cancelled.
+        let mut hedge_permit = DropGuard::new(None, |permit| {
+            if let Some(permit) = permit {
+                return_after(permit, limit.min(HEDGE_DELAY_MAX));
+            }
+        });
         let mut failure = None;
         loop {
             tokio::select! {
                 // The semaphore is never closed.
-                permit = &mut budget, if hedge.permit.is_none() => hedge.permit = permit.ok(),
-                () = &mut next, if hedge.permit.is_some() && attempts.len() <= MAX_HEDGES => {
+                permit = &mut budget, if hedge_permit.is_none() => *hedge_permit = permit.ok(),
+                () = &mut next, if hedge_permit.is_some() && attempts.len() <= MAX_HEDGES => {
                     if self.retry_after.end(name).is_none() && self.queue_time().is_none() {
                         attempts.push(send(false));
                     }
@@ -191,7 +194,7 @@ impl Api {
                         let has_hedge_won = reply.is_ok() && !is_first;
                         self.hedge_won.store(has_hedge_won, Relaxed);
                         if has_hedge_won {
-                            hedge.permit = None;
+                            *hedge_permit = None;
                         }
                         return reply;
                     }
@@ -294,20 +297,6 @@ pub(super) fn how_to_grant(namespace: &str) -> String {
         "Grant it with a Role: kubectl create role leasewarden --verb=get,list,watch,create,update \
          --resource=leases.coordination.k8s.io --namespace={namespace}, and bind it to this program's service account"
     )
-}
-
-/// A request's share of the [`HEDGE_BUDGET`]. The permit is returned `keep_for` after the request has ended or was cancelled.
-struct HedgePermit {
-    permit: Option<OwnedSemaphorePermit>,
-    keep_for: Duration,
-}
-
-impl Drop for HedgePermit {
-    fn drop(&mut self) {
-        if let Some(permit) = self.permit.take() {
-            return_after(permit, self.keep_for);
-        }
-    }
 }
 
 /// The `Date` header of a reply: the API server's time in whole seconds, rounded down.

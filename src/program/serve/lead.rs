@@ -25,7 +25,7 @@ use super::{
     kind::Kind,
     options::{Lead, Options},
     problem::{Code, Problem},
-    session::{Session, SessionName},
+    session::{self, SessionName},
     shutdown::STEP_TIMEOUT,
     work::{ClientWork, Reports},
 };
@@ -120,13 +120,11 @@ pub(super) async fn lead(State(app): State<Arc<App>>, post: Post<Lead>) -> Resul
         ));
     };
     let session = session
-        .map(|name| Session::open(&app, &stream, name))
+        .map(|name| session::open(Arc::clone(&app), stream.clone(), name))
         .transpose()?;
     let (sender, mut lines) = watch::channel(Line::Waiting { detail: None });
     tokio::spawn(async move {
-        let done = session
-            .as_ref()
-            .map_or_default(|session| session.given_up.clone());
+        let done = session.as_deref().cloned().unwrap_or_default();
         app.lead(&stream, options, asked, Client { lines: sender, done })
             .await;
         drop((permit, session));

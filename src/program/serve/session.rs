@@ -6,6 +6,7 @@
 
 use std::{
     collections::{HashMap, VecDeque},
+    mem::DropGuard,
     sync::Arc,
 };
 
@@ -64,30 +65,22 @@ impl Sessions {
     }
 }
 
-/// A request to lead that has a name. The server forgets the name when this is dropped.
-pub(super) struct Session {
+/// Opens the session of a request to lead, and returns the token that is cancelled when its client gives up. The server forgets the name
+/// when the guard is dropped.
+pub(super) fn open(
     app: Arc<App>,
-    key: Key,
-    pub(super) given_up: CancellationToken,
-}
-
-impl Session {
-    pub(super) fn open(app: &Arc<App>, stream: &StreamName, name: SessionName) -> Result<Self, Problem> {
-        let (key, given_up) = ((stream.clone(), name.0), CancellationToken::new());
-        let mut sessions = lock(&app.sessions);
-        if sessions.open.contains_key(&key) || sessions.early.contains(&key) {
-            // A client may repeat a request whose connection has broken, so this can pass.
-            let text = "this session is in use, or was given up. Choose a new random name for each request";
-            return Err(Problem::unavailable(Code::Busy, text));
-        }
-        sessions.open.insert(key.clone(), given_up.clone());
-        let app = Arc::clone(app);
-        Ok(Self { app, key, given_up })
+    stream: StreamName,
+    name: SessionName,
+) -> Result<DropGuard<CancellationToken, impl FnOnce(CancellationToken)>, Problem> {
+    let (key, given_up) = ((stream, name.0), CancellationToken::new());
+    let mut sessions = lock(&app.sessions);
+    if sessions.open.contains_key(&key) || sessions.early.contains(&key) {
+        // A client may repeat a request whose connection has broken, so this can pass.
+        let text = "this session is in use, or was given up. Choose a new random name for each request";
+        return Err(Problem::unavailable(Code::Busy, text));
     }
-}
-
-impl Drop for Session {
-    fn drop(&mut self) {
-        lock(&self.app.sessions).open.remove(&self.key);
-    }
+    sessions.open.insert(key.clone(), given_up.clone());
+    drop(sessions);
+    let forget = move |_| drop(lock(&app.sessions).open.remove(&key));
+    Ok(DropGuard::new(given_up, forget))
 }

@@ -2,6 +2,7 @@
 
 use std::{
     collections::BTreeSet,
+    mem::DropGuard,
     sync::{Arc, Weak},
     time::Duration,
 };
@@ -162,7 +163,7 @@ impl Link {
         request: impl Future<Output = Result<T, LockError>>,
     ) -> Result<T, LockError> {
         // A caller with a short TTL gives up on a silent master before the timeout, so dropping the call counts as an error.
-        let mut invalidate = InvalidateOnDrop(Some(&self.discovered));
+        let invalidate = DropGuard::new((), |()| self.discovered.forget_if(|()| true));
         let answer = timeout(CALL_TIMEOUT, async {
             let discovery = self.discovered.get(|| Arc::clone(self).discover(false)).await;
             // Ignore a failed discovery while a master is connected: that master works without the Sentinels.
@@ -173,7 +174,7 @@ impl Link {
         });
         let late = |_| LockError::Unknown(format!("Redis {} {CALL_TIMEOUT:?}", LockError::TIMEOUT));
         let answer = answer.await.map_err(late)??;
-        invalidate.0.take();
+        DropGuard::dismiss(invalidate);
         Ok(answer)
     }
 
@@ -250,17 +251,6 @@ impl Link {
         let mut topology = self.topology.subscribe();
         // This cannot fail, because `self` has the sender.
         let _ = topology.wait_for(|now| now.master_of(key) != master).await;
-    }
-}
-
-/// Invalidates the cached discovery when dropped, unless the reference was taken out first.
-struct InvalidateOnDrop<'a>(Option<&'a Cached<()>>);
-
-impl Drop for InvalidateOnDrop<'_> {
-    fn drop(&mut self) {
-        if let Some(discovered) = self.0 {
-            discovered.forget_if(|()| true);
-        }
     }
 }
 
