@@ -26,8 +26,7 @@ use super::{
 use crate::support::certificate;
 
 /// Makes a connection that is ready for requests.
-pub(super) type Connector =
-    BoxCloneSyncService<Uri, TokioIo<Buffered<TokioIo<MaybeHttpsStream<Socket>>>>, BoxError>;
+pub(super) type Connector = BoxCloneSyncService<Uri, TokioIo<Box<dyn Buffered>>, BoxError>;
 /// Makes a connection to the API server, on which TLS may follow.
 type Route = BoxCloneSyncService<Uri, Socket, BoxError>;
 /// The connection to a proxy may have TLS itself.
@@ -69,7 +68,7 @@ pub(super) fn connector(config: &Config, credentials: &Credentials) -> Result<Co
         .enable_http1()
         .enable_http2()
         .wrap_connector(route)
-        .map_response(|stream| buffered(TokioIo::new(stream)))
+        .map_response(|stream| TokioIo::<Box<dyn Buffered>>::new(Box::new(buffered(TokioIo::new(stream)))))
         .map_err(explain_distrust);
     let limit = config.connect_timeout.unwrap_or(Duration::MAX);
     Ok(BoxCloneSyncService::new(Timeout::new(https, limit)))
@@ -148,14 +147,8 @@ fn proxy(config: &Config) -> Result<Option<Intercept>, ClusterError> {
 }
 
 fn is_direct(server: &Uri, no_proxy: &str) -> bool {
-    let host = server.host().unwrap_or_default().trim_matches(['[', ']']);
+    let (host, port) = tcp::host_and_port(server);
     let is_here = host == "localhost" || host.parse().is_ok_and(|address: IpAddr| address.is_loopback());
-    let default_port = if server.scheme_str() == Some("http") {
-        80
-    } else {
-        443
-    };
-    let port = server.port_u16().unwrap_or(default_port);
     // The matcher knows neither ports nor `*.example.com`, and does not apply `*` to IP addresses.
     let plain = |entry: &str| {
         let entry = entry.trim().replace("*.", ".");

@@ -31,19 +31,19 @@ pub(super) fn connector() -> BoxCloneSyncService<Uri, TokioIo<TcpStream>, BoxErr
     BoxCloneSyncService::new(service_fn(move |uri: Uri| {
         let last = Arc::clone(&last);
         async move {
-            let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
-            let default_port = if uri.scheme_str() == Some("https") {
-                443
-            } else {
-                80
-            };
-            let found = lookup_host((host, uri.port_u16().unwrap_or(default_port))).await;
+            let found = lookup_host(host_and_port(&uri)).await;
             let addresses = found.map_err(|error| format!("dns error: {error}"))?.collect();
             let stream = connect(addresses, &last).await;
             let stream = stream.map_err(|error| format!("tcp connect error: {error}"))?;
             Ok::<_, BoxError>(TokioIo::new(stream))
         }
     }))
+}
+
+pub(super) fn host_and_port(uri: &Uri) -> (&str, u16) {
+    let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
+    let is_https = uri.scheme_str() == Some("https");
+    (host, uri.port_u16().unwrap_or(if is_https { 443 } else { 80 }))
 }
 
 /// Tries the address of the `last` connection last, because its server may be the reason that we reconnect.
