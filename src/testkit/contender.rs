@@ -5,6 +5,7 @@
 //! and is waited for with [`PATIENCE`].
 
 use std::{
+    fmt,
     sync::{Arc, OnceLock},
     time::Duration,
 };
@@ -46,6 +47,12 @@ pub(super) struct Contender {
     process: usize,
     contract: Arc<Contract>,
     skipped: Arc<OnceLock<&'static str>>,
+}
+
+impl fmt::Display for Contender {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.name)
+    }
 }
 
 impl Contender {
@@ -132,17 +139,17 @@ impl Contender {
     where
         F: Future<Output = Result<T, LockError>>,
     {
-        let (name, start) = (&self.name, Instant::now());
+        let start = Instant::now();
         loop {
             match timeout(PATIENCE, call()).await {
                 Err(elapsed) => {
-                    panic!("{name} called {what}, and got no answer within {PATIENCE:?}: {elapsed}")
+                    panic!("{self} called {what}, and got no answer within {PATIENCE:?}: {elapsed}")
                 }
                 Ok(Err(LockError::Unknown(why))) => {
                     let asked = start.elapsed();
                     assert!(
                         asked < PATIENCE,
-                        "{name} called {what} again and again for {asked:?}, and got: {why}"
+                        "{self} called {what} again and again for {asked:?}, and got: {why}"
                     );
                     sleep(POLL).await;
                 }
@@ -182,19 +189,19 @@ impl Contender {
         let answer = self
             .ask("release", || self.change(Operation::Release, long()))
             .await;
-        answer.unwrap_or_else(|error| panic!("{}'s release failed: {error}", self.name));
+        answer.unwrap_or_else(|error| panic!("{self}'s release failed: {error}"));
     }
 
     pub(super) async fn record(&self) -> Option<LockState> {
         let answer = self.ask("record", || self.service().record(&self.stream)).await;
-        answer.unwrap_or_else(|error| panic!("{} could not read the record: {error}", self.name))
+        answer.unwrap_or_else(|error| panic!("{self} could not read the record: {error}"))
     }
 
     pub(super) async fn state(&self) -> Option<LockState> {
         let answer = self
             .ask("lock_state", || self.service().lock_state(&self.stream))
             .await;
-        answer.unwrap_or_else(|error| panic!("{} could not read the state: {error}", self.name))
+        answer.unwrap_or_else(|error| panic!("{self} could not read the state: {error}"))
     }
 
     /// Acquires a lock. Fails the case if the service refuses.
@@ -227,21 +234,16 @@ impl Contender {
     }
 
     pub(super) fn granted(&self, did: &str, answer: Result<Grant, LockError>) -> Grant {
-        let name = &self.name;
-        answer.unwrap_or_else(|error| panic!("{name} {did}. This must succeed, but the answer was: {error}"))
+        answer.unwrap_or_else(|error| panic!("{self} {did}. This must succeed, but the answer was: {error}"))
     }
 
     pub(super) fn refused(&self, did: &str, answer: Result<Grant, LockError>) -> LockError {
         match answer {
             Err(error) if error.is_definite() => error,
-            Err(error) => panic!(
-                "{} {did}. The answer must be `Held` or `NotHeld`, but it was: {error:?}",
-                self.name
-            ),
-            Ok(grant) => panic!(
-                "{} {did}. This must be refused, but it got a {grant:?}",
-                self.name
-            ),
+            Err(error) => {
+                panic!("{self} {did}. The answer must be `Held` or `NotHeld`, but it was: {error:?}")
+            }
+            Ok(grant) => panic!("{self} {did}. This must be refused, but it got a {grant:?}"),
         }
     }
 
@@ -257,10 +259,7 @@ impl Contender {
             match self.acquire(ttl).await {
                 Ok(grant) => return grant,
                 Err(error) if self.now().since(start) > PATIENCE => {
-                    panic!(
-                        "{} waited for {what} for {PATIENCE:?}, but still got: {error}",
-                        self.name
-                    )
+                    panic!("{self} waited for {what} for {PATIENCE:?}, but still got: {error}")
                 }
                 Err(_) => self.pass(POLL).await,
             }
@@ -272,11 +271,7 @@ impl Contender {
         let start = self.now();
         while !look().await {
             let waited = self.now().since(start);
-            assert!(
-                waited < PATIENCE,
-                "{} waited until {what}, for {waited:?}",
-                self.name
-            );
+            assert!(waited < PATIENCE, "{self} waited until {what}, for {waited:?}");
             self.pass(POLL).await;
         }
     }
