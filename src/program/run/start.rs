@@ -2,6 +2,7 @@
 
 use std::{process::ExitCode, sync::Arc, time::Duration};
 
+use anyhow::Context;
 use tokio::{
     join, select,
     time::{Instant, sleep, timeout},
@@ -78,12 +79,12 @@ fn start(args: Args) -> anyhow::Result<u8> {
     })
 }
 
-fn probe(args: &Args) -> Result<Option<Probe>, String> {
+fn probe(args: &Args) -> anyhow::Result<Option<Probe>> {
     let Some(url) = &args.probe else { return Ok(None) };
-    let watchdog = args.watchdog.ok_or(
+    let watchdog = args.watchdog.context(
         "--probe (LEASEWARDEN_PROBE) needs --watchdog, which says how long the probe may fail. Add, for example, --watchdog 1m",
     )?;
-    Ok(Some(Probe::new(url, watchdog)?.eager(args.label_leader)))
+    Probe::new(url, watchdog, args.label_leader).map(Some)
 }
 
 async fn lead(
