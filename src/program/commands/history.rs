@@ -9,7 +9,7 @@ use crate::{
     program::{
         observe::observation::Term,
         options::store::Store,
-        print::{NONE, between, note},
+        print::{between, note},
     },
 };
 
@@ -67,22 +67,18 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     let now = leases.now();
     let row = |term: &Term| {
         let to = term.end.as_ref().map_or(Some(now), |end| end.at);
-        let cells = [
+        vec![
             Some(term.holder.clone()),
             term.from.map(|from| from.to_string()),
             term.from.zip(to).map(|(from, to)| between(from, to)),
             term.end.as_ref().map(ToString::to_string),
             term.token.map(|token| token.to_string()),
             outcome(term, found[0].work.as_deref()),
-        ];
-        cells.map(|cell| cell.unwrap_or_else(|| NONE.to_owned())).to_vec()
+        ]
     };
-    let header = ["HOLDER", "FROM", "LED FOR", "ENDED", "TOKEN", "OUTCOME"]
-        .map(str::to_owned)
-        .to_vec();
-    let rows = found[0].timeline.terms().map(row);
-    Table::new(false).print(&[header].into_iter().chain(rows).collect::<Vec<_>>())?;
-    Ok(())
+    let header = ["HOLDER", "FROM", "LED FOR", "ENDED", "TOKEN", "OUTCOME"];
+    let rows: Vec<_> = found[0].timeline.terms().map(row).collect();
+    Ok(Table::new(false).print(&header, &rows)?)
 }
 
 /// The cell OUTCOME. The present term takes it from `work`, because in a minimum hold the work has ended but the leadership has not.

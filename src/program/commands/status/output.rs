@@ -15,7 +15,7 @@ use crate::{
     program::{
         commands::table::Table,
         observe::{Nodes, ObservedStream, Reader, observation::End, resource, work::State},
-        print::{NONE, between, note, short},
+        print::{between, note, short},
         text::{printable, printable_lines},
     },
 };
@@ -37,12 +37,12 @@ pub(crate) struct Printer<'a> {
     output: Output,
     all_namespaces: bool,
     table: Table,
-    has_header: bool,
-    optional: OptionalColumns,
+    /// `None` until the first rows are printed.
+    optional: Option<OptionalColumns>,
 }
 
 /// Whether the table has these columns. The first rows decide.
-#[derive(Default)]
+#[derive(Clone, Copy)]
 struct OptionalColumns {
     standbys: bool,
     lag: bool,
@@ -55,13 +55,12 @@ impl<'a> Printer<'a> {
             output,
             all_namespaces,
             table: Table::new(output == Output::Wide),
-            has_header: false,
-            optional: OptionalColumns::default(),
+            optional: None,
         }
     }
 
     pub(crate) fn may_show_standbys(&self) -> bool {
-        self.output != Output::Name && (self.optional.standbys || !self.has_header)
+        self.output != Output::Name && self.optional.is_none_or(|optional| optional.standbys)
     }
 
     /// Prints a line or a document for each stream.
@@ -129,40 +128,17 @@ impl<'a> Printer<'a> {
             Some(leases) if self.output == Output::Wide => leases.nodes(rows).await,
             _ => Nodes::new(),
         };
-        if !self.has_header {
-            self.optional = OptionalColumns {
-                standbys: rows.iter().any(|row| row.standbys.is_some()),
-                lag: self.output == Output::Wide || rows.iter().any(|row| lag(row).is_some()),
-            };
-        }
-        let mut lines = Vec::new();
-        for row in rows {
-            let mut cells = self.cells(row, &nodes, now);
-            // The columns about the work come last, because scripts select columns by their position.
-            cells.extend(self.work_cells(row, now));
-            if !std::mem::replace(&mut self.has_header, true) {
-                lines.push(cells.iter().map(|(column, _)| (*column).to_owned()).collect());
-            }
-            lines.push(
-                cells
-                    .iter()
-                    .map(|(_, cell)| cell.as_deref().unwrap_or(NONE).to_owned())
-                    .collect(),
-            );
-        }
-        self.table.print(&lines)?;
+        let optional = *self.optional.get_or_insert_with(|| OptionalColumns {
+            standbys: rows.iter().any(|row| row.standbys.is_some()),
+            lag: self.output == Output::Wide || rows.iter().any(|row| lag(row).is_some()),
+        });
+        let cells = |row| self.cells(row, optional, &nodes, now).into_iter().unzip();
+        let (headers, lines): (Vec<Vec<_>>, Vec<_>) = rows.iter().map(cells).unzip();
+        self.table.print(&headers[0], &lines)?;
         if self.output == Output::Table {
             self.note_causes(rows, now);
         }
         Ok(())
-    }
-
-    fn work_cells(&self, row: &ObservedStream, now: Timestamp) -> Vec<(&'static str, Option<String>)> {
-        let (state, why) = row.state(now);
-        let mut cells = vec![("STATE", Some(state.to_string()))];
-        cells.extend(self.optional.lag.then(|| ("LAG", lag(row).map(short))));
-        cells.extend((self.output == Output::Wide).then_some(("WHY", Some(why))));
-        cells
     }
 
     /// Prints why streams are failing, overdue or skipping events below the table, because a narrow table has no room for that.
@@ -185,10 +161,11 @@ impl<'a> Printer<'a> {
         }
     }
 
-    /// The name and the value of each column about the lock.
+    /// The name and the value of each column.
     fn cells(
         &self,
         row: &ObservedStream,
+        optional: OptionalColumns,
         nodes: &Nodes<'_>,
         now: Timestamp,
     ) -> Vec<(&'static str, Option<String>)> {
@@ -210,43 +187,47 @@ impl<'a> Printer<'a> {
             ("EXPIRES IN", expires),
             ("TOKEN", row.token().map(|token| token.to_string())),
         ];
-        if self.optional.standbys {
+        if optional.standbys {
             let standbys = row.standbys.as_ref().map(|names| match self.output {
                 Output::Wide if !names.is_empty() => names.join(","),
                 _ => names.len().to_string(),
             });
             cells.push(("STANDBYS", standbys.or(Some("<unknown>".to_owned()))));
         }
-        let Some(details) = &row.details else {
-            return cells;
-        };
-        let end = row.timeline.previous().and_then(|term| term.end.as_ref());
-        cells.push(match (self.output, row.holder()) {
-            (Output::Wide, _) => ("PREVIOUS", end.map(ToString::to_string)),
-            // Leave REASON empty while the lock is held. Readers would think that it is about the present leader, not the previous one.
-            (_, Some(_)) => ("REASON", None),
-            (_, None) => ("REASON", end.map(reason)),
-        });
-        if self.all_namespaces {
-            cells.insert(0, ("NAMESPACE", row.namespace().map(str::to_owned)));
+        if let Some(details) = &row.details {
+            let end = row.timeline.previous().and_then(|term| term.end.as_ref());
+            cells.push(match (self.output, row.holder()) {
+                (Output::Wide, _) => ("PREVIOUS", end.map(ToString::to_string)),
+                // Leave REASON empty while the lock is held. Readers would think that it is about the present leader, not the previous one.
+                (_, Some(_)) => ("REASON", None),
+                (_, None) => ("REASON", end.map(reason)),
+            });
+            if self.all_namespaces {
+                cells.insert(0, ("NAMESPACE", row.namespace().map(str::to_owned)));
+            }
+            if self.output == Output::Wide {
+                let lease = details.lease.as_ref();
+                let node = row.namespace().zip(row.pod()).and_then(|pod| nodes.get(&pod));
+                cells.extend([
+                    (
+                        "TTL",
+                        lease.and_then(|lease| Some(format!("{:?}", lease.lock.ttl.or(lease.duration)?))),
+                    ),
+                    (
+                        "TRANSITIONS",
+                        lease.and_then(|lease| Some(lease.transitions?.to_string())),
+                    ),
+                    ("POD", node.and(row.pod()).map(str::to_owned)),
+                    ("NODE", node.cloned().flatten()),
+                    ("LEASE", Some(details.lease_name.clone())),
+                ]);
+            }
         }
-        if self.output == Output::Wide {
-            let lease = details.lease.as_ref();
-            let node = row.namespace().zip(row.pod()).and_then(|pod| nodes.get(&pod));
-            cells.extend([
-                (
-                    "TTL",
-                    lease.and_then(|lease| Some(format!("{:?}", lease.lock.ttl.or(lease.duration)?))),
-                ),
-                (
-                    "TRANSITIONS",
-                    lease.and_then(|lease| Some(lease.transitions?.to_string())),
-                ),
-                ("POD", node.and(row.pod()).map(str::to_owned)),
-                ("NODE", node.cloned().flatten()),
-                ("LEASE", Some(details.lease_name.clone())),
-            ]);
-        }
+        // The columns about the work come last, because scripts select columns by their position.
+        let (state, why) = row.state(now);
+        cells.push(("STATE", Some(state.to_string())));
+        cells.extend(optional.lag.then(|| ("LAG", lag(row).map(short))));
+        cells.extend((self.output == Output::Wide).then_some(("WHY", Some(why))));
         cells
     }
 }

@@ -9,15 +9,14 @@ fn table(limit: usize) -> Table {
     }
 }
 
-fn rows(holders: &[&str]) -> Vec<Vec<String>> {
-    let row = |holder: &&str| vec![(*holder).to_owned(), "Crashed(Error)".to_owned()];
-    holders.iter().map(row).collect()
-}
-
-/// The lines below the header.
+/// The lines for these holders, without a header.
 fn lines(table: &mut Table, holders: &[&str]) -> Vec<String> {
-    let header = vec![vec![HOLDER.to_owned(), "ENDED".to_owned()]];
-    table.lines(&[header, rows(holders)].concat()).skip(1).collect()
+    let row = |holder: &&str| vec![Some((*holder).to_owned()), Some("Crashed(Error)".to_owned())];
+    let text = table.render(&[HOLDER, "ENDED"], &holders.iter().map(row).collect::<Vec<_>>());
+    text.lines()
+        .filter(|line| !line.starts_with(HOLDER))
+        .map(str::to_owned)
+        .collect()
 }
 
 #[test]
@@ -56,7 +55,7 @@ fn names_that_differ_in_the_middle_stay_different() {
 fn later_rows_have_the_same_columns() {
     let mut table = table(50);
     lines(&mut table, &["shop-worker-6c9f7d5b8-b7wnq_6b398be920b2"]);
-    let later: Vec<_> = table.lines(&rows(&["laptop_6b398be920b2"])).collect();
+    let later = lines(&mut table, &["laptop_6b398be920b2"]);
     assert_eq!(later, [format!("{:29}Crashed(Error)", "laptop")]);
 }
 
@@ -74,9 +73,11 @@ const STATUS: [&str; 4] = [
     "shop-production|search-index|paused: schema migration (kim)|3h|never|1798225256339|0|<none>|Paused|<none>",
 ];
 
-fn render(table: &mut Table, rows: &[&str]) -> Vec<String> {
-    let cells = |row: &&str| row.split('|').map(str::to_owned).collect();
-    let lines: Vec<_> = table.lines(&rows.iter().map(cells).collect::<Vec<_>>()).collect();
+fn render(table: &mut Table, header: &'static str, rows: &[&str]) -> Vec<String> {
+    let header: Vec<_> = header.split('|').collect();
+    let cells = |row: &&str| row.split('|').map(|cell| Some(cell.to_owned())).collect();
+    let text = table.render(&header, &rows.iter().map(cells).collect::<Vec<_>>());
+    let lines: Vec<_> = text.lines().map(str::to_owned).collect();
     assert!(lines.iter().all(|line| line.width() <= table.limit), "{lines:#?}");
     lines
 }
@@ -84,25 +85,25 @@ fn render(table: &mut Table, rows: &[&str]) -> Vec<String> {
 #[test]
 fn the_widest_status_fits_and_keeps_the_pod_and_the_state() {
     for limit in 60..200 {
-        let lines = render(&mut table(limit), &STATUS);
+        let lines = render(&mut table(limit), STATUS[0], &STATUS[1..]);
         assert!(
             lines[1].contains("-b7wnq") && lines[2].contains("NoLeader"),
             "{lines:#?}"
         );
     }
     let mut usual = table(80);
-    render(&mut usual, &STATUS);
+    render(&mut usual, STATUS[0], &STATUS[1..]);
     assert_eq!(usual.omitted(), ["EXPIRES IN", "TOKEN", "REASON"]);
 }
 
 #[test]
 fn a_watch_repeats_the_header_if_a_later_row_displaces_a_column() {
     let mut table = table(110);
-    assert!(render(&mut table, &STATUS[..2])[0].contains("REASON"));
-    let later = render(&mut table, &STATUS[2..3]);
+    assert!(render(&mut table, STATUS[0], &STATUS[1..2])[0].contains("REASON"));
+    let later = render(&mut table, STATUS[0], &STATUS[2..3]);
     assert_eq!(later[0].split_whitespace().next(), Some("NAMESPACE"));
     assert!(!later[0].contains("REASON"), "{later:#?}");
-    assert_eq!(render(&mut table, &STATUS[3..]).len(), 1);
+    assert_eq!(render(&mut table, STATUS[0], &STATUS[3..]).len(), 1);
 }
 
 #[test]
@@ -111,15 +112,15 @@ fn a_history_fits_and_keeps_the_whole_cause() {
         "(cannot reach https://{} after 3 tries)",
         "注文.example/".repeat(9)
     );
+    let header = "HOLDER|FROM|LED FOR|ENDED|TOKEN|OUTCOME";
     let history = [
-        "HOLDER|FROM|LED FOR|ENDED|TOKEN|OUTCOME",
         "shop-worker-6c9f7d5b8-b7wnq_6b398be920b2|2026-12-17T23:53:06Z|119m|Crashed(OOMKilled)|1798225256|<none>",
         &format!(
             "shop-worker-6c9f7d5b8-x2k9p_79b134237522|2026-12-17T21:53:06Z|2h|Released|1798225255|Failed {cause}"
         ),
     ];
     for limit in 60..300 {
-        let text = render(&mut table(limit), &history).concat();
+        let text = render(&mut table(limit), header, &history).concat();
         assert!(text.replace(' ', "").ends_with(&cause.replace(' ', "")), "{text}");
     }
 }
