@@ -12,6 +12,7 @@ pub(crate) mod process_lock;
 pub(crate) mod request_log;
 pub(crate) mod retry_after;
 pub(crate) mod runtime;
+#[cfg(feature = "mongodb")]
 pub(crate) mod shell;
 pub(crate) mod telemetry;
 pub(crate) mod text;

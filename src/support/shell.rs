@@ -1,7 +1,5 @@
 //! Quotes the words of a command that a person may paste into a shell.
 
-use std::fmt::Write;
-
 use super::text::needs_escape;
 
 /// An option for a shell. With the `=`, its value may begin with a dash.
@@ -11,24 +9,11 @@ pub(crate) fn option(name: &str, value: &str) -> String {
 
 /// One word for bash or zsh.
 pub(crate) fn quote(text: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:@,+".contains(c);
-    if !text.is_empty() && text.chars().all(is_plain) {
-        return text.to_owned();
+    match shlex::try_quote(text) {
+        Ok(quoted) if !text.contains(needs_escape) => quoted.into_owned(),
+        // shlex leaves control characters as they are. A terminal would obey them when they are pasted, and the dashboard would hide them.
+        _ => format!("$'{}'", text.as_bytes().escape_ascii()),
     }
-    if !text.contains(needs_escape) {
-        return format!("'{}'", text.replace('\'', r"'\''"));
-    }
-    // Use hex escapes: a terminal would obey control characters when they are pasted, and the dashboard would hide them.
-    let mut escaped = String::new();
-    for byte in text.bytes() {
-        if is_plain(byte.into()) {
-            escaped.push(byte.into());
-        } else {
-            // Writing to a `String` cannot fail.
-            let _ = write!(escaped, "\\x{byte:02x}");
-        }
-    }
-    format!("$'{escaped}'")
 }
 
 #[cfg(all(test, unix))]
