@@ -111,13 +111,9 @@ pub(crate) fn not_empty(text: &str) -> Result<String, &'static str> {
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     // Zero needs no unit, as in kubectl.
     let text = if text.trim() == "0" { "0s" } else { text.trim() };
-    let with_days = |_| {
-        text.parse::<Span>()?
-            .to_duration(SpanRelativeTo::days_are_24_hours())
-    };
     let duration = text
         .parse()
-        .or_else(with_days)
+        .and_then(|span: Span| span.to_duration(SpanRelativeTo::days_are_24_hours()))
         .map_err(|_| "write a duration with its unit, such as 15s, 1m30s or 1d".to_owned())?;
     Duration::try_from(duration).map_err(|_| "it must not be negative".to_owned())
 }

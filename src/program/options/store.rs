@@ -7,6 +7,7 @@ use std::{
 };
 
 use anyhow::{Context, bail};
+use encoding_rs::UTF_8;
 
 use super::config::Locks;
 use crate::{
@@ -254,12 +255,11 @@ impl Store {
 
 /// The value of an option, or the text in the file that `@FILE` names. `what` is for the error.
 pub(crate) fn read_url(given: &str, what: &str) -> anyhow::Result<String> {
-    // Editors on Windows begin a file with a byte order mark.
-    let trim = |text: &str| text.trim_start_matches('\u{feff}').trim().to_owned();
+    let trim = |bytes: &[u8]| UTF_8.decode(bytes).0.trim().to_owned();
     let Some(file) = given.strip_prefix('@') else {
-        return Ok(trim(given));
+        return Ok(trim(given.as_bytes()));
     };
-    match fs::read_to_string(file).map(|text| trim(&text)) {
+    match fs::read(file).map(|bytes| trim(&bytes)) {
         Ok(url) if url.contains('\n') => Err(usage(format!(
             "cannot read {what} from {file}: the file has several lines. Write only the URL into it"
         ))),

@@ -68,10 +68,7 @@ impl Guard {
         let bytes = fs::read(file)
             .map_err(|error| format!("cannot read the token file {}: {error}", file.display()))?;
         // Editors on Windows begin a file with a byte order mark. The clients skip it too.
-        match String::from_utf8_lossy(&bytes)
-            .trim_start_matches('\u{feff}')
-            .trim()
-        {
+        match encoding_rs::UTF_8.decode_with_bom_removal(&bytes).0.trim() {
             "" => Err(format!(
                 "the token file {} is empty. Write a token into it",
                 file.display()

@@ -274,10 +274,9 @@ impl TlsFiles {
 
 fn read_pem(option: &str, file: &str, label: &str) -> Result<Vec<u8>, String> {
     let bytes = fs::read(file).map_err(|error| format!("{option}: cannot read {file:?}: {error}"))?;
-    let text = String::from_utf8_lossy(&bytes);
+    let (text, ..) = encoding_rs::UTF_8.decode(&bytes);
     if !text.contains(&format!("{label}-----")) {
         return Err(format!("{option}: {file:?} has no {label} in PEM format"));
     }
-    // Editors on Windows begin a file with a byte order mark.
-    Ok(text.trim_start_matches('\u{feff}').into())
+    Ok(text.into_owned().into())
 }
