@@ -7,9 +7,10 @@ use std::{
     process::ExitCode,
 };
 
-use clap::{CommandFactory, FromArgMatches, error::ErrorKind};
+use clap::{CommandFactory, FromArgMatches};
 
 use super::{
+    mistakes,
     parser::{Cli, Command, definition},
     reference, values,
 };
@@ -26,7 +27,7 @@ use crate::{
         options::inherit,
         print,
         process::block_on,
-        usage::{is_usage, missing_dashes, suggest_option, suggest_synonym, unavailable},
+        usage::is_usage,
     },
 };
 
@@ -51,7 +52,11 @@ pub fn main() -> ExitCode {
         .and_then(values::check_exact_name);
     let cli = match matches.and_then(|matches| Cli::from_arg_matches(&matches)) {
         Ok(cli) => cli,
-        Err(error) => return explain(error, &command, &args),
+        Err(error) => {
+            let code = refusal_code(&error, &args);
+            mistakes::explain(error, &command, &args);
+            return code;
+        }
     };
     // These subcommands exit with 1 for the answer "no", so their errors exit with 2.
     let answers = matches!(
@@ -87,29 +92,14 @@ pub fn main() -> ExitCode {
     exit_code(result, if answers { 2 } else { 1 })
 }
 
-/// Prints what is wrong with the arguments, or the help or the version that was asked for.
-fn explain(mut error: clap::Error, command: &clap::Command, args: &[OsString]) -> ExitCode {
-    let is_run = args.get(1).is_some_and(|command| command == "run");
-    if is_run
-        && error.kind() == ErrorKind::UnknownArgument
-        && let Some(advice) = missing_dashes(command, args)
-    {
-        print::note(advice);
-    } else if let Some(advice) = unavailable(&error) {
-        print::note(advice);
-    } else {
-        suggest_synonym(&mut error);
-        if let Some(subcommand) = args.get(1).and_then(|name| command.find_subcommand(name)) {
-            suggest_option(&mut error, subcommand.get_name());
-        }
-        // Ignore a failed write, because the pipe may be closed, as in `leasewarden --help | head -1`.
-        let _ = error.print();
+/// The exit code after clap has refused the arguments, or has shown the help.
+fn refusal_code(error: &clap::Error, args: &[OsString]) -> ExitCode {
+    match args.get(1) {
+        _ if !error.use_stderr() => ExitCode::SUCCESS,
+        #[cfg(target_os = "linux")]
+        Some(subcommand) if subcommand == "run" => run::exit::USAGE.into(),
+        _ => USAGE.into(),
     }
-    #[cfg(target_os = "linux")]
-    if error.use_stderr() && is_run {
-        return ExitCode::from(run::exit::USAGE);
-    }
-    ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(USAGE))
 }
 
 fn version() -> anyhow::Result<()> {

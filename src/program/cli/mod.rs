@@ -6,6 +6,7 @@
 
 mod entry;
 mod help;
+mod mistakes;
 mod parser;
 mod reference;
 mod values;

@@ -46,35 +46,46 @@ async fn refuses(command: &mut Command, code: i32, says: &str) {
 }
 
 #[tokio::test]
-async fn the_words_of_other_tools_lead_to_our_subcommand() {
-    for (theirs, ours) in [
-        ("list", "status"),
-        ("lock orders", "run"),
-        ("unlock", "release"),
-        ("unpause orders", "resume"),
-        ("stop orders", "pause"),
-        ("failover orders", "transfer"),
-        ("historyy", "history"),
+async fn an_unknown_subcommand_leads_to_a_similar_one_or_to_the_help() {
+    for (line, says) in [
+        ("list", "--help"),
+        ("lock orders", "--help"),
+        ("unlock", "--help"),
+        ("unpause orders", "--help"),
+        ("stop orders", "--help"),
+        ("failover orders", "--help"),
+        ("historyy", "a similar subcommand exists: 'history'"),
     ] {
-        refuses(
-            &mut command(theirs, ""),
-            2,
-            &format!("a similar subcommand exists: '{ours}'"),
-        )
-        .await;
+        refuses(&mut command(line, ""), 2, says).await;
     }
 }
 
 #[tokio::test]
-async fn an_unknown_option_leads_to_ours_and_is_never_offered_as_a_value() {
+async fn an_unknown_option_is_named_and_never_offered_as_a_value() {
     for (line, code, says) in [
-        ("run orders --timeout 5s -- true", 64, "'--wait' limits the wait"),
-        ("run --timeout=5s orders true", 64, "'--watchdog' limits"),
-        ("run orders --queue x -- true", 64, "follow that command"),
+        (
+            "run orders --timeout 5s -- true",
+            64,
+            "unexpected argument '--timeout'",
+        ),
+        (
+            "run --timeout=5s orders true",
+            64,
+            "unexpected argument '--timeout'",
+        ),
+        (
+            "run orders --queue x -- true",
+            64,
+            "unexpected argument '--queue'",
+        ),
         ("run orders --restar -- true", 64, "'--restart'"),
-        ("pause orders --duration 1h", 2, "'--for' sets"),
-        ("transfer orders --wait", 2, "'--timeout' says"),
-        ("status --json", 2, "'--output json'"),
+        (
+            "pause orders --duration 1h",
+            2,
+            "unexpected argument '--duration'",
+        ),
+        ("transfer orders --wait", 2, "unexpected argument '--wait'"),
+        ("status --json", 2, "unexpected argument '--json'"),
     ] {
         refuses(&mut command(line, ""), code, says).await;
     }
