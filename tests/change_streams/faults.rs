@@ -94,7 +94,7 @@ async fn prove(shop: &Shop, program: Program, step_down: impl Future<Output = ()
     })
     .await;
     println!("{program:?}: {} inserts, {} entries", last + 1, ids.len());
-    if matches!(program, Program::Test(_)) {
+    if matches!(program, Program::Test) {
         let mut seen = HashSet::new();
         ids.retain(|id| seen.insert(*id));
     }

@@ -29,7 +29,7 @@ mod long {
 
     #[tokio::test]
     async fn rust_passes_the_scenarios_on_mongodb() {
-        run(Language::Rust, "long::rust_passes_the_scenarios_on_mongodb").await;
+        run(Language::Rust).await;
     }
 }
 

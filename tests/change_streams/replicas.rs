@@ -5,7 +5,7 @@ use std::process::Command;
 use k8s_openapi::api::coordination::v1::Lease;
 use leasewarden_harness::{
     Namespace, Process, Signal, built, command, eventually_within, free_port, leasewarden, output_within,
-    require,
+    require, this_test,
 };
 
 use super::shop::{PATIENCE, STREAM, Shop};
@@ -19,14 +19,14 @@ pub(crate) enum Program {
     Rust,
     /// `examples/follow.py`, with `leasewarden serve --spread` beside it.
     Python,
-    /// The test with this name.
-    Test(&'static str),
+    /// The calling test.
+    Test,
 }
 
-/// Runs the test with this name again, with [`REPLICA`] set.
-pub(crate) fn test_as_replica(test: &str) -> Command {
-    let mut command = command(std::env::current_exe().unwrap());
-    command.args([test, "--exact", "--nocapture"]).env(REPLICA, "1");
+/// Runs the calling test again, with [`REPLICA`] set.
+pub(crate) fn test_as_replica() -> Command {
+    let mut command = this_test();
+    command.env(REPLICA, "1");
     command
 }
 
@@ -66,7 +66,7 @@ impl Deployment {
         let mut sidecar = None;
         let program = match self.program {
             Program::Rust => spawn(&mut command(built("examples/follow"))),
-            Program::Test(test) => spawn(&mut test_as_replica(test)),
+            Program::Test => spawn(&mut test_as_replica()),
             Program::Python => {
                 let address = format!("127.0.0.1:{}", free_port());
                 sidecar = Some(spawn(&mut leasewarden(&[

@@ -1,10 +1,9 @@
 //! A developer's settings do not reach the commands that tests start.
 
-use leasewarden_harness::{built, command};
+use leasewarden_harness::{built, command, this_test};
 
 use crate::support::*;
 
-const TEST: &str = "environment::a_developers_store_and_cluster_do_not_reach_the_commands";
 const INSIDE: &str = "LEASEWARDEN_TEST_INSIDE";
 const SETTINGS: [&str; 5] = [
     "LEASEWARDEN_STORE",
@@ -18,9 +17,8 @@ const SETTINGS: [&str; 5] = [
 #[tokio::test]
 async fn a_developers_store_and_cluster_do_not_reach_the_commands() {
     if std::env::var_os(INSIDE).is_none() {
-        let mut test = command(std::env::current_exe().unwrap());
-        test.args([TEST, "--exact"])
-            .envs(SETTINGS.map(|name| (name, "of-the-developer")));
+        let mut test = this_test();
+        test.envs(SETTINGS.map(|name| (name, "of-the-developer")));
         test.env(INSIDE, "1")
             .env("LEASEWARDEN_KUBERNETES", "of-the-tools");
         output(&mut test).await.assert(0, " 1 passed");

@@ -6,7 +6,7 @@ mod example;
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::{ListParams, Patch, PatchParams, ResourceExt};
 use leasewarden_faultproxy::{Fault, Match};
-use leasewarden_harness::{command, is_stopped};
+use leasewarden_harness::{is_stopped, this_test};
 use serde_json::{Value, json};
 
 use crate::support::{LIMIT, Namespace, Process, Signal, eventually, granted, secs};
@@ -38,9 +38,8 @@ async fn replica(ns: &Namespace, pod: &str) -> Process {
 }
 
 fn start(ns: &Namespace, pod: &str) -> Process {
-    let test = "leader_service::the_label_leaves_a_frozen_leader_and_one_that_stops";
-    let mut replica = command(std::env::current_exe().unwrap());
-    replica.args([test, "--exact", "--nocapture"]).env(REPLICA, "1");
+    let mut replica = this_test();
+    replica.env(REPLICA, "1");
     replica.env("PROBE_ADDRESS", "127.0.0.1:0");
     Process::start(replica.env("KUBECONFIG", &ns.kubeconfig).env("POD_NAME", pod))
 }

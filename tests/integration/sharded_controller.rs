@@ -87,7 +87,7 @@ mod long {
 
     use kube::{Api, Client, ResourceExt, api::Patch};
     use leasewarden::{LeaderElector, LeaseLockService};
-    use leasewarden_harness::{command, eventually_within};
+    use leasewarden_harness::{eventually_within, this_test};
     use sha2::{Digest, Sha256};
 
     use super::*;
@@ -137,11 +137,10 @@ mod long {
 
     /// All replicas append to one file, so its lines are in the order of the events.
     fn replica(ns: &Namespace, name: &str) -> Process {
-        let test = "sharded_controller::long::busy_shards_spread_and_hand_over_without_an_overlap_or_a_missed_object";
         let path = ns.folder().join("output");
         let file = fs::File::options().create(true).append(true).open(path);
-        let mut replica = command(std::env::current_exe().unwrap());
-        replica.args([test, "--exact", "--nocapture", "--quiet"]);
+        let mut replica = this_test();
+        replica.arg("--quiet");
         replica.env(REPLICA, "1").env("POD_NAME", name);
         Process::start_uncaptured(replica.env("KUBECONFIG", &ns.kubeconfig).stdout(file.unwrap()))
     }

@@ -24,8 +24,7 @@ async fn on_leases_followers_miss_no_event_of_mongodb_under_faults() {
     if env::var_os(REPLICA).is_some() {
         return audit_without_transactions().await;
     }
-    let this = Program::Test("long::proof::on_leases_followers_miss_no_event_of_mongodb_under_faults");
-    miss_no_event(&[("rust", Program::Rust), ("plain", this)]).await;
+    miss_no_event(&[("rust", Program::Rust), ("plain", Program::Test)]).await;
 }
 
 /// `examples/follow.rs`, with spreading, and with `run_each` instead of `run_in_transactions`.

@@ -135,12 +135,12 @@ const TABLE: &[Row] = table! {
     the_languages_hand_over_to_each_other: Plain, Swapped;
 };
 
-/// Runs the table. `test` is the name of the calling test, which is run again as the consumer in Rust.
-pub(crate) async fn run(language: Language, test: &'static str) {
+/// Runs the table. The calling test is run again as the consumer in Rust.
+pub(crate) async fn run(language: Language) {
     if env::var_os(replicas::REPLICA).is_some() {
         return consumer::main().await;
     }
-    let servers = Servers::start(test).await;
+    let servers = Servers::start().await;
     let part = env::var("LEASEWARDEN_TEST_ROWS").unwrap_or_default();
     let rows = TABLE.iter().enumerate().filter(|(_, (name, variant, _))| {
         name.contains(&part) && (*variant, language) != (Swapped, Language::Rust)

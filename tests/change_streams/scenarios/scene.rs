@@ -29,16 +29,14 @@ pub(crate) enum Language {
 
 /// The replica sets that all rows share.
 pub(super) struct Servers {
-    test: &'static str,
     first: Mongo,
     /// With a position that has left its oplog.
     second: OnceCell<(Mongo, Document)>,
 }
 
 impl Servers {
-    pub(super) async fn start(test: &'static str) -> Self {
+    pub(super) async fn start() -> Self {
         Self {
-            test,
             first: replica_set(&[]).await,
             second: OnceCell::new(),
         }
@@ -125,7 +123,7 @@ impl<'a> Scene<'a> {
     /// Starts a consumer with these [settings](super::consumer::Settings).
     pub(super) async fn spawn(&self, settings: &Value) -> Consumer {
         let mut command = match self.languages[0] {
-            Language::Rust => test_as_replica(self.servers.test),
+            Language::Rust => test_as_replica(),
             Language::Python => {
                 let arguments = ["serve", "--listen=127.0.0.1:0", "--log-format=json"];
                 let start = async || Process::start(&mut self.store.command(&arguments));

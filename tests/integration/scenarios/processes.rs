@@ -12,7 +12,7 @@ use leasewarden::{
     election::TokenChecker,
     lock::{Clock, SystemClock},
 };
-use leasewarden_harness::{Pid, command, is_stopped, now};
+use leasewarden_harness::{Pid, is_stopped, now, this_test};
 use rustix::process::kill_process;
 
 use crate::support::{Namespace, Process, Replica, STEADY_TTL, Signal, eventually, secs};
@@ -80,10 +80,9 @@ struct Said {
 struct Node(Process);
 
 impl Node {
-    /// Starts the test of this name in a process of its own.
-    fn start(test: &str, ns: &Namespace) -> Self {
-        let mut node = command(std::env::current_exe().unwrap());
-        node.args([&format!("scenarios::processes::{test}"), "--exact", "--nocapture"]);
+    /// Starts the calling test in a process of its own.
+    fn start(ns: &Namespace) -> Self {
+        let mut node = this_test();
         node.env(NODE, format!("{}|{}", ns.name(), ns.kubeconfig.display()));
         Self(Process::start(node.stdin(Stdio::piped())))
     }
@@ -127,9 +126,7 @@ async fn scenario_09_a_process_that_was_paused_for_two_ttls_writes_nothing_more_
         return;
     }
     let ns = Namespace::new("stopped").await;
-    let test =
-        "scenario_09_a_process_that_was_paused_for_two_ttls_writes_nothing_more_and_its_token_is_refused";
-    let node = Node::start(test, &ns);
+    let node = Node::start(&ns);
     let old = node.says("write", |_| true).await.token;
     node.0.signal(Signal::STOP);
     eventually("it stands still", async || is_stopped(node.0.id())).await;
@@ -176,8 +173,7 @@ async fn a_process_that_is_starved_of_cpu_writes_nothing_beside_its_successor_an
         return;
     }
     let ns = Namespace::new("starved").await;
-    let test = "a_process_that_is_starved_of_cpu_writes_nothing_beside_its_successor_and_leads_again_later";
-    let node = Node::start(test, &ns);
+    let node = Node::start(&ns);
     let old = node.says("write", |_| true).await.token;
     let (end, ended) = mpsc::channel::<()>();
     let pid = node.0.pid();

@@ -24,8 +24,7 @@ use self::{
 
 #[tokio::test]
 async fn python_passes_the_scenarios_on_mongodb() {
-    let this = "follower::python_passes_the_scenarios_on_mongodb";
-    scenarios::run(scenarios::Language::Python, this).await;
+    scenarios::run(scenarios::Language::Python).await;
 }
 
 #[tokio::test]

@@ -6,7 +6,7 @@ use std::{cell::Cell, env, future::poll_fn, pin::pin, process::Command, sync::Ar
 use leasewarden::{
     Election, LeaderElector, LeaseLockService, LockService, Ttl, cluster, stores::RedisLockService,
 };
-use leasewarden_harness::{Namespace, Process, Signal, command, is_stopped, now};
+use leasewarden_harness::{Namespace, Process, Signal, is_stopped, now, this_test};
 use tokio::{
     signal::unix::{SignalKind, signal},
     time::sleep,
@@ -90,9 +90,8 @@ async fn shows(election: &Election) {
     }
 }
 
-fn start(test: &str, name: &str, store: &str) -> Command {
-    let mut replica = command(env::current_exe().unwrap());
-    replica.args([&format!("long::election::{test}"), "--exact", "--nocapture"]);
+fn start(name: &str, store: &str) -> Command {
+    let mut replica = this_test();
     replica.env(REPLICA, store).env("POD_NAME", name);
     replica
 }
@@ -205,7 +204,7 @@ async fn on_leases() {
         return replica(&store).await;
     }
     let mut ns = Namespace::new("election").await;
-    let [mut a, mut b] = ["a", "b"].map(|name| start("on_leases", name, ns.name()));
+    let [mut a, mut b] = ["a", "b"].map(|name| start(name, ns.name()));
     b.env("KUBECONFIG", &ns.kubeconfig);
     let proxy = ns.behind_proxy();
     a.env("KUBECONFIG", &ns.kubeconfig);
@@ -220,8 +219,8 @@ async fn on_redis() {
     }
     let server = Redis::start("").await;
     let network = Network::to(server.port).await;
-    let a = start("on_redis", "a", &format!("redis://127.0.0.1:{}", network.port));
-    let b = start("on_redis", "b", &server.url());
+    let a = start("a", &format!("redis://127.0.0.1:{}", network.port));
+    let b = start("b", &server.url());
     let admin = LeaderElector::new(RedisLockService::new(&server.url()).unwrap());
     scenario(a, b, admin, |is_cut| network.cut_off(is_cut)).await;
 }

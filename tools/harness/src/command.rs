@@ -5,6 +5,7 @@ use std::{
     ffi::OsStr,
     path::PathBuf,
     process::{Command, ExitStatus, Stdio},
+    thread,
     time::Duration,
 };
 
@@ -53,6 +54,18 @@ pub fn command(program: impl AsRef<OsStr>) -> Command {
     command.env("HISTFILE", "");
     command.env("KUBECONFIG", "/dev/null").stdin(Stdio::null());
     command
+}
+
+/// A [`command()`] that runs the calling test again, in a process of its own. Set a variable that tells the test its other role.
+pub fn this_test() -> Command {
+    let mut command = command(env::current_exe().unwrap());
+    command.args([&test_name(), "--exact", "--nocapture"]);
+    command
+}
+
+/// The path of the calling test. Only nextest can name it on a thread that the test has started.
+pub(crate) fn test_name() -> String {
+    env::var("NEXTEST_TEST_NAME").unwrap_or_else(|_| thread::current().name().unwrap_or("unnamed").to_owned())
 }
 
 /// A [`command()`] for the program `leasewarden`, with no store.

@@ -147,10 +147,7 @@ impl Ticks {
 
 /// Writes one line with the test's name and `what`, to standard error and to [`EXCUSES`].
 fn record(what: &str) {
-    // Only nextest can name the test on a thread that the test has started.
-    let test = env::var("NEXTEST_TEST_NAME")
-        .unwrap_or_else(|_| thread::current().name().unwrap_or("unnamed").to_owned());
-    let line = format!("EXCUSED {test}: {what}\n");
+    let line = format!("EXCUSED {}: {what}\n", crate::command::test_name());
     eprint!("{line}");
     if let Some(path) = EXCUSES.with_borrow(Clone::clone) {
         // The line is a single write, because other tests append at the same time.
