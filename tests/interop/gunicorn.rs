@@ -28,10 +28,13 @@ async fn gunicorn_scales_and_finishes_its_request() {
         }
         gunicorn.args(["gunicorn", "--bind=unix:socket", "--log-level=debug", "app:app"]);
         let mut run = Process::start(ns.configure(&mut gunicorn));
-        let socket = eventually("it listens", || UnixStream::connect(file("socket"))).await;
+        let socket = file("socket");
+        eventually("it listens", || UnixStream::connect(&socket)).await;
         let request = async {
-            let reply = Request::new("GET", "http://gunicorn/").open_on(socket).await;
-            reply.unwrap().rest().await.unwrap()
+            Request::new("GET", "http://gunicorn/")
+                .try_send_to(&socket)
+                .await
+                .unwrap()
         };
         let (reply, ()) = tokio::join!(request, async {
             eventually("it is busy", async || file("busy").exists()).await;

@@ -39,11 +39,9 @@ async fn serve_works_with_a_closed_standard_error() {
         let listen = format!("--listen=unix:{}", socket.display());
         let mut serve = place.ns.command(&["serve", &listen, "--log-format", format]);
         let _serve = Process::start_uncaptured(serve.stderr(closed()));
-        let connection = eventually("it serves", || tokio::net::UnixStream::connect(&socket)).await;
-        let reply = Request::new("GET", "http://localhost/healthz")
-            .open_on(connection)
-            .await;
-        assert_eq!(reply.unwrap().status, 200);
+        eventually("it serves", || tokio::net::UnixStream::connect(&socket)).await;
+        let health = Request::new("GET", "http://localhost/healthz");
+        assert_eq!(health.try_send_to(&socket).await.unwrap().status, 200);
     }
 }
 

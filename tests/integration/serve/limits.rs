@@ -215,9 +215,8 @@ async fn a_socket_serves_and_is_used_again_after_a_crash() {
     let option = format!("--listen=unix:{}", path.display());
     for _ in 0..2 {
         let mut server = Server::start(&ns, &[&option]).await;
-        let connection = tokio::net::UnixStream::connect(&path).await.unwrap();
         let read = Request::new("GET", "http://localhost/v1/streams/orders");
-        let reply = read.open_on(connection).await.unwrap().rest().await.unwrap();
+        let reply = read.try_send_to(&path).await.unwrap();
         assert_eq!(reply.status, 200, "{reply:?}");
         server.process.ends_after(Signal::KILL).await;
     }

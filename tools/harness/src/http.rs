@@ -1,17 +1,19 @@
-//! A small HTTP/1.1 client. Each request has a connection of its own, and uses no proxy.
+//! Requests as tests write them, sent by hyper-util's client. Each has a connection of its own, and uses no proxy.
 
-use std::io;
+use std::{io, path::Path};
 
-use http::{HeaderMap, Uri, header::HOST};
-use http_body_util::{BodyExt, Full};
-use hyper::body::{Bytes, Incoming};
-use hyper_util::rt::TokioIo;
-use serde_json::Value;
-use tokio::{
-    io::{AsyncRead, AsyncWrite},
-    net::TcpStream,
-    task::JoinHandle,
+use http::{HeaderMap, Response};
+use http_body_util::BodyExt;
+use hyper::body::Incoming;
+use hyper_util::{
+    client::legacy::{
+        Client,
+        connect::{Connect, HttpConnector},
+    },
+    rt::{TokioExecutor, TokioIo},
 };
+use serde_json::Value;
+use tokio::net::UnixStream;
 
 use crate::within;
 
@@ -29,7 +31,6 @@ pub async fn post(url: &str, body: &str) -> Reply {
 #[derive(Debug)]
 #[must_use]
 pub struct Request {
-    url: Uri,
     head: http::request::Builder,
     body: String,
 }
@@ -37,11 +38,10 @@ pub struct Request {
 impl Request {
     /// The `Host` header comes from the URL, unless you set it.
     pub fn new(method: &str, url: &str) -> Self {
-        let url: Uri = url.parse().expect(url);
-        let path = url.path_and_query().map_or("/", |path| path.as_str());
-        let head = http::Request::builder().method(method).uri(path);
-        let body = String::new();
-        Self { url, head, body }
+        Self {
+            head: http::Request::builder().method(method).uri(url),
+            body: String::new(),
+        }
     }
 
     /// Adds a header.
@@ -58,41 +58,46 @@ impl Request {
 
     /// Sends it, and reads the whole reply.
     pub async fn send(self) -> Reply {
-        let url = self.url.to_string();
+        let url = self.head.uri_ref().expect("the URL is valid").to_string();
         self.try_send().await.expect(&url)
     }
 
     /// Like [`send`](Self::send), for a server that may not listen.
     pub async fn try_send(self) -> io::Result<Reply> {
-        self.open().await?.rest().await
+        Reply::read(self.start(HttpConnector::new()).await?).await
+    }
+
+    /// Like [`try_send`](Self::try_send), through a Unix socket.
+    pub async fn try_send_to(self, socket: &Path) -> io::Result<Reply> {
+        let socket = socket.to_owned();
+        let connector = tower::service_fn(move |_| {
+            let connection = UnixStream::connect(socket.clone());
+            Box::pin(async { connection.await.map(TokioIo::new) })
+        });
+        Reply::read(self.start(connector).await?).await
     }
 
     /// Sends it, and returns when the headers have arrived. This is for a reply that goes on.
     pub async fn open(self) -> io::Result<Streaming> {
-        let connection = TcpStream::connect(self.url.authority().unwrap().as_str()).await?;
-        self.open_on(connection).await
-    }
-
-    /// Like [`open`](Self::open), on a connection such as a Unix socket.
-    pub async fn open_on(
-        self,
-        connection: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    ) -> io::Result<Streaming> {
-        let mut request = self.head.body(Full::new(Bytes::from(self.body))).unwrap();
-        let host = self.url.authority().unwrap().as_str().parse().unwrap();
-        request.headers_mut().entry(HOST).or_insert(host);
-        let handshake = hyper::client::conn::http1::handshake(TokioIo::new(connection));
-        let (mut sender, connection) = handshake.await.map_err(io::Error::other)?;
-        let connection = Connection(tokio::spawn(connection));
-        let reply = within((&self.url, "answers"), sender.send_request(request)).await;
-        let (head, body) = reply.map_err(io::Error::other)?.into_parts();
+        let (head, body) = self.start(HttpConnector::new()).await?.into_parts();
         Ok(Streaming {
             status: head.status.as_u16(),
             headers: head.headers,
             body,
             unread: Vec::new(),
-            _connection: connection,
         })
+    }
+
+    async fn start(
+        self,
+        connector: impl Connect + Clone + Send + Sync + 'static,
+    ) -> io::Result<Response<Incoming>> {
+        let request = self.head.body(self.body).unwrap();
+        let url = request.uri().clone();
+        let client = Client::builder(TokioExecutor::new()).build(connector);
+        within((&url, "answers"), client.request(request))
+            .await
+            .map_err(io::Error::other)
     }
 }
 
@@ -108,6 +113,18 @@ pub struct Reply {
 }
 
 impl Reply {
+    async fn read(response: Response<Incoming>) -> io::Result<Self> {
+        let (head, body) = response.into_parts();
+        let body = within("the reply ends", body.collect())
+            .await
+            .map_err(io::Error::other)?;
+        Ok(Self {
+            status: head.status.as_u16(),
+            headers: head.headers,
+            body: String::from_utf8_lossy(&body.to_bytes()).into_owned(),
+        })
+    }
+
     /// The value of a header. Empty if there is none.
     pub fn header(&self, name: &str) -> &str {
         self.headers.get(name).map_or("", |value| value.to_str().unwrap())
@@ -128,7 +145,6 @@ pub struct Streaming {
     pub headers: HeaderMap,
     body: Incoming,
     unread: Vec<u8>,
-    _connection: Connection,
 }
 
 impl Streaming {
@@ -142,25 +158,5 @@ impl Streaming {
             let frame = within("the reply goes on", self.body.frame()).await?.ok()?;
             self.unread.extend(frame.into_data().unwrap_or_default());
         }
-    }
-
-    /// Reads the body to its end.
-    pub async fn rest(mut self) -> io::Result<Reply> {
-        let rest = within("the reply ends", self.body.collect()).await;
-        self.unread.extend(rest.map_err(io::Error::other)?.to_bytes());
-        Ok(Reply {
-            status: self.status,
-            headers: self.headers,
-            body: String::from_utf8_lossy(&self.unread).into_owned(),
-        })
-    }
-}
-
-#[derive(Debug)]
-struct Connection(JoinHandle<hyper::Result<()>>);
-
-impl Drop for Connection {
-    fn drop(&mut self) {
-        self.0.abort();
     }
 }
