@@ -174,16 +174,6 @@ async fn a_correct_lock_passes_even_if_replies_are_slow_or_lost() {
     run(LOST_REPLIES, "").await.assert_all_passed();
 }
 
-/// Without a manual clock, as most services are tested.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_correct_lock_passes_in_real_time() {
-    let locks = InMemoryLockService::new();
-    Contract::new(locks.peer(), locks.peer())
-        .run()
-        .await
-        .assert_passed();
-}
-
 #[tokio::test(start_paused = true)]
 async fn each_fault_is_found() {
     let mut missed = Vec::new();
@@ -245,4 +235,18 @@ async fn a_run_without_a_complete_case_does_not_pass() {
         "{report}"
     );
     assert!(std::panic::catch_unwind(|| report.assert_passed()).is_err());
+}
+
+mod long {
+    use super::*;
+
+    /// Without a manual clock, as most services are tested.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_correct_lock_passes_in_real_time() {
+        let locks = InMemoryLockService::new();
+        Contract::new(locks.peer(), locks.peer())
+            .run()
+            .await
+            .assert_passed();
+    }
 }

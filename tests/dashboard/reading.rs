@@ -68,13 +68,6 @@ async fn it_follows_redis() {
 }
 
 #[tokio::test]
-async fn it_follows_mongodb() {
-    let mongo = Mongo::replica_set().await;
-    let url = mongo.url.clone();
-    follows_renewals_and_takeovers(Streams::new(Store::at(&url, mongo))).await;
-}
-
-#[tokio::test]
 async fn on_kubernetes_the_time_line_begins_with_the_history_of_the_operator() {
     let (streams, _proxy) = Streams::in_leases().await;
     install_crd(&streams.namespace().client).await;
@@ -227,11 +220,6 @@ async fn it_shows_standbys_and_pauses_on_leases() {
     shows_standbys_and_offers_commands(streams).await;
 }
 
-#[tokio::test]
-async fn it_shows_standbys_and_pauses_in_a_file() {
-    shows_standbys_and_offers_commands(Streams::in_a_file()).await;
-}
-
 mod long {
     use super::*;
 
@@ -246,5 +234,17 @@ mod long {
         assert_eq!(term(&view, 0)["holder"], "a");
         proxy.clear_rules();
         dashboard.view("", |view| view["problem"].is_null()).await;
+    }
+
+    #[tokio::test]
+    async fn it_follows_mongodb() {
+        let mongo = Mongo::replica_set().await;
+        let url = mongo.url.clone();
+        follows_renewals_and_takeovers(Streams::new(Store::at(&url, mongo))).await;
+    }
+
+    #[tokio::test]
+    async fn it_shows_standbys_and_pauses_in_a_file() {
+        shows_standbys_and_offers_commands(Streams::in_a_file()).await;
     }
 }

@@ -74,28 +74,6 @@ async fn a_job_is_idle_and_its_minimum_hold_ends_as_released() {
 }
 
 #[tokio::test]
-async fn a_job_in_a_file_is_healthy_during_a_run_and_no_load_during_its_hold() {
-    let streams = Streams::in_a_file();
-    let dashboard = streams.dashboard(&[]).await;
-    for (runs, hold) in [0, 0, 0, 0, 0, 0, 3600].into_iter().enumerate() {
-        let elector = LeaderElector::new(streams.store.locks()).ttl(Ttl::from_secs(3600).unwrap());
-        let leadership = elector
-            .min_hold(Duration::from_secs(hold))
-            .lead("orders")
-            .await
-            .unwrap();
-        let has_run = |view: &Value| first(view)["terms"][runs].is_object();
-        let view = dashboard.view("", has_run).await;
-        assert_eq!(view["filters"], json!({"Leading": 1}), "{view}");
-        leadership.release().await;
-    }
-    let view = dashboard.view("filter=Idle", |view| view["found"] == 1).await;
-    let term = &first(&view)["terms"][0];
-    assert!(term["holdFrom"].as_i64() > term["from"].as_i64(), "{view}");
-    assert_eq!(view["loads"][0]["streams"], 0);
-}
-
-#[tokio::test]
 async fn the_streams_of_a_deleted_namespace_go() {
     let (streams, _proxy) = Streams::in_leases().await;
     let namespace = streams.namespace();
@@ -187,4 +165,30 @@ async fn a_stream_needs_a_leader_only_while_it_is_declared() {
         objects.delete(name, &DeleteParams::default()).await.unwrap();
     }
     shows(json!([["started", "Leading"], ["stopped", "Idle"]])).await;
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_job_in_a_file_is_healthy_during_a_run_and_no_load_during_its_hold() {
+        let streams = Streams::in_a_file();
+        let dashboard = streams.dashboard(&[]).await;
+        for (runs, hold) in [0, 0, 0, 0, 0, 0, 3600].into_iter().enumerate() {
+            let elector = LeaderElector::new(streams.store.locks()).ttl(Ttl::from_secs(3600).unwrap());
+            let leadership = elector
+                .min_hold(Duration::from_secs(hold))
+                .lead("orders")
+                .await
+                .unwrap();
+            let has_run = |view: &Value| first(view)["terms"][runs].is_object();
+            let view = dashboard.view("", has_run).await;
+            assert_eq!(view["filters"], json!({"Leading": 1}), "{view}");
+            leadership.release().await;
+        }
+        let view = dashboard.view("filter=Idle", |view| view["found"] == 1).await;
+        let term = &first(&view)["terms"][0];
+        assert!(term["holdFrom"].as_i64() > term["from"].as_i64(), "{view}");
+        assert_eq!(view["loads"][0]["streams"], 0);
+    }
 }

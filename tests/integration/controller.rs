@@ -72,18 +72,6 @@ async fn freeze(replica: &Process) {
     eventually("it stands still", async || is_stopped(replica.id())).await;
 }
 
-#[test]
-fn reconcilers_drain_on_sigterm_and_take_no_step_after_a_takeover() {
-    match std::env::var_os(REPLICA) {
-        Some(_) => {
-            // Unlike the example's own program, this one has the MongoDB driver, and so perhaps two TLS providers.
-            leasewarden_controlplane::choose_tls_provider();
-            example::main().unwrap();
-        }
-        None => two_replicas(),
-    }
-}
-
 #[tokio::main(flavor = "current_thread")]
 async fn two_replicas() {
     let mut ns = Namespace::new("controller").await;
@@ -231,4 +219,20 @@ fn the_pages_show_the_examples() {
         .take(3);
     let subscriber = subscriber.map(str::trim).collect::<Vec<_>>().join("\n");
     assert!(include_str!("../../docs/observability.md").contains(&format!("```rust\n{subscriber}\n```")));
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    fn reconcilers_drain_on_sigterm_and_take_no_step_after_a_takeover() {
+        match std::env::var_os(REPLICA) {
+            Some(_) => {
+                // Unlike the example's own program, this one has the MongoDB driver, and so perhaps two TLS providers.
+                leasewarden_controlplane::choose_tls_provider();
+                example::main().unwrap();
+            }
+            None => two_replicas(),
+        }
+    }
 }

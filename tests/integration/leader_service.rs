@@ -53,18 +53,6 @@ async fn wait_for_labels_on(ns: &Namespace, wanted: &[&str]) {
     .await;
 }
 
-#[test]
-fn the_label_leaves_a_frozen_leader_and_one_that_stops() {
-    match std::env::var_os(REPLICA) {
-        Some(_) => {
-            // Unlike the example's own program, this one has the MongoDB driver, and so perhaps two TLS providers.
-            leasewarden_controlplane::choose_tls_provider();
-            example::main().unwrap();
-        }
-        None => two_replicas(),
-    }
-}
-
 #[tokio::main(flavor = "current_thread")]
 async fn two_replicas() {
     let mut ns = Namespace::new("leader-service").await;
@@ -117,4 +105,20 @@ fn the_guide_shows_the_example() {
     let source = include_str!("../../examples/leader_service.rs");
     let code = source.split("// [label]\n").nth(1).unwrap();
     assert!(include_str!("../../docs/leader-service.md").contains(&format!("```rust\n{code}```")));
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    fn the_label_leaves_a_frozen_leader_and_one_that_stops() {
+        match std::env::var_os(REPLICA) {
+            Some(_) => {
+                // Unlike the example's own program, this one has the MongoDB driver, and so perhaps two TLS providers.
+                leasewarden_controlplane::choose_tls_provider();
+                example::main().unwrap();
+            }
+            None => two_replicas(),
+        }
+    }
 }

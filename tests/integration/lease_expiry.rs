@@ -32,16 +32,6 @@ async fn scenario_06_a_standby_with_a_shorter_ttl_waits_for_the_leaders_ttl() {
 }
 
 #[tokio::test]
-async fn a_new_process_takes_the_lease_of_a_long_dead_holder_at_once() {
-    let ns = Namespace::new("server-time").await;
-    granted(&ns.locks(), "orders", "dead", secs(1)).await;
-    // Wait for the TTL, plus the allowance for API servers whose clocks differ, plus rounding.
-    tokio::time::sleep(Duration::from_secs(1 + 6 + 2)).await;
-    // A process that has never seen the Lease asks once.
-    granted(&ns.locks(), "orders", "b", secs(60)).await;
-}
-
-#[tokio::test]
 async fn scenario_05_a_standby_with_a_wrong_clock_does_not_take_over_early() {
     let ns = Namespace::new("clock").await;
     granted(&ns.locks(), "orders", "a", secs(600)).await;
@@ -105,4 +95,18 @@ async fn after_a_deletion_contenders_wait_until_the_holder_has_stopped() {
     // `a` may not know about the deletion.
     granted_at_last(&b, "orders", "b", secs(5)).await;
     assert!(a.clock().now() >= first.valid_until, "two leaders");
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_new_process_takes_the_lease_of_a_long_dead_holder_at_once() {
+        let ns = Namespace::new("server-time").await;
+        granted(&ns.locks(), "orders", "dead", secs(1)).await;
+        // Wait for the TTL, plus the allowance for API servers whose clocks differ, plus rounding.
+        tokio::time::sleep(Duration::from_secs(1 + 6 + 2)).await;
+        // A process that has never seen the Lease asks once.
+        granted(&ns.locks(), "orders", "b", secs(60)).await;
+    }
 }

@@ -71,26 +71,6 @@ async fn a_grant_expires_for_good_if_no_renewal_gets_a_reply() {
 }
 
 #[tokio::test]
-async fn a_release_wins_against_an_acquisition_that_was_never_answered() {
-    let Faulty { ns, proxy, locks } = faulty("settle").await;
-    granted(&locks, "orders", "a", secs(STEADY_TTL)).await;
-    release(&locks, "orders", "a").await;
-    let held = proxy.rule(Match::put(ns.path("orders")), Fault::Hold);
-    let error = acquire(&locks, "orders", "a", secs(STEADY_TTL))
-        .await
-        .unwrap_err();
-    assert!(matches!(error, LockError::Unknown(_)), "{error}");
-    held.remove();
-    release(&locks, "orders", "a").await;
-    held.release();
-    eventually("the late writes were refused", async || {
-        proxy.count(is_conflict) as u64 >= held.fired()
-    })
-    .await;
-    assert!(held.fired() >= 1 && ns.is_free("orders").await);
-}
-
-#[tokio::test]
 async fn a_date_header_that_is_wrong_or_missing_proves_no_expiry() {
     for fault in [Fault::ShiftDate(3600), Fault::NoDate] {
         let Faulty { ns, proxy, locks } = faulty("date").await;
@@ -111,4 +91,28 @@ async fn a_lock_that_cannot_be_read_is_an_error_and_not_free() {
     proxy.cut_all();
     let error = locks.lock_state(&stream("orders")).await.unwrap_err();
     assert!(matches!(error, LockError::Unknown(_)), "{error}");
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_release_wins_against_an_acquisition_that_was_never_answered() {
+        let Faulty { ns, proxy, locks } = faulty("settle").await;
+        granted(&locks, "orders", "a", secs(STEADY_TTL)).await;
+        release(&locks, "orders", "a").await;
+        let held = proxy.rule(Match::put(ns.path("orders")), Fault::Hold);
+        let error = acquire(&locks, "orders", "a", secs(STEADY_TTL))
+            .await
+            .unwrap_err();
+        assert!(matches!(error, LockError::Unknown(_)), "{error}");
+        held.remove();
+        release(&locks, "orders", "a").await;
+        held.release();
+        eventually("the late writes were refused", async || {
+            proxy.count(is_conflict) as u64 >= held.fired()
+        })
+        .await;
+        assert!(held.fired() >= 1 && ns.is_free("orders").await);
+    }
 }

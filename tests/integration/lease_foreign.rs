@@ -100,24 +100,6 @@ async fn scenario_08_odd_durations_of_foreign_holders_never_overflow_and_never_e
 }
 
 #[tokio::test]
-async fn scenario_08_odd_durations_of_our_own_are_refused_or_rounded_up() {
-    for refused in [Duration::ZERO, Duration::from_secs(1 << 31)] {
-        let error = Ttl::new(refused).unwrap_err();
-        assert!(error.to_string().contains("TTL"), "{error}");
-    }
-    let ns = Namespace::new("fractions").await;
-    let (a, b) = (ns.locks(), ns.locks());
-    for (name, millis, stored) in [("short", 900, 1), ("half", 1500, 2)] {
-        let (ttl, begun) = (Ttl::new(Duration::from_millis(millis)).unwrap(), Instant::now());
-        granted(&a, name, "a", ttl).await;
-        assert_eq!(ns.lease(name).await["spec"]["leaseDurationSeconds"], stored);
-        granted_at_last(&b, name, "b", ttl).await;
-        let after = begun.elapsed();
-        assert!(after >= ttl.as_duration(), "{name}: taken after {after:?}");
-    }
-}
-
-#[tokio::test]
 async fn scenario_23_odd_names_lock_different_leases() {
     let ns = Namespace::new("names").await;
     let locks = ns.locks();
@@ -146,4 +128,26 @@ async fn annotations_that_do_not_match_the_holder_are_ignored() {
         refused_by(&ns.locks(), "orders", "b", secs(600)).await,
         "client-go"
     );
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn scenario_08_odd_durations_of_our_own_are_refused_or_rounded_up() {
+        for refused in [Duration::ZERO, Duration::from_secs(1 << 31)] {
+            let error = Ttl::new(refused).unwrap_err();
+            assert!(error.to_string().contains("TTL"), "{error}");
+        }
+        let ns = Namespace::new("fractions").await;
+        let (a, b) = (ns.locks(), ns.locks());
+        for (name, millis, stored) in [("short", 900, 1), ("half", 1500, 2)] {
+            let (ttl, begun) = (Ttl::new(Duration::from_millis(millis)).unwrap(), Instant::now());
+            granted(&a, name, "a", ttl).await;
+            assert_eq!(ns.lease(name).await["spec"]["leaseDurationSeconds"], stored);
+            granted_at_last(&b, name, "b", ttl).await;
+            let after = begun.elapsed();
+            assert!(after >= ttl.as_duration(), "{name}: taken after {after:?}");
+        }
+    }
 }

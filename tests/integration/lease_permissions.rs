@@ -47,23 +47,6 @@ async fn without_list_and_watch_a_standby_polls() {
 }
 
 #[tokio::test]
-async fn a_missing_permission_is_logged_at_once_and_returned_after_a_ttl() {
-    log::begin();
-    let (ns, stream) = (Namespace::new("unpermitted").await, "nobody-may-lock-this");
-    let config = ns.user("reader", &["get", "list", "watch"]).await;
-    let replica = Replica::of(stream, ns.locks_with(config), "a", 8);
-    let leading = tokio::spawn({
-        let elector = replica.elector.clone();
-        async move { elector.lead(stream).await }
-    });
-    let named = ["WARN", stream, "missing permission (403): create leases"];
-    eventually("it is logged", async || !log::lines(&named).is_empty()).await;
-    assert!(!leading.is_finished(), "it is tried for a TTL");
-    let error = leading.await.unwrap().unwrap_err();
-    assert!(matches!(error, LockError::ActionRequired(_)), "{error}");
-}
-
-#[tokio::test]
 async fn with_the_role_of_another_library_an_election_is_unready_until_it_could_lead() {
     log::begin();
     let (ns, stream) = (Namespace::new("old-role").await, "led-by-the-old-version");
@@ -161,5 +144,22 @@ mod long {
             error.contains("namespace") && error.contains(ns.name()),
             "{error}"
         );
+    }
+
+    #[tokio::test]
+    async fn a_missing_permission_is_logged_at_once_and_returned_after_a_ttl() {
+        log::begin();
+        let (ns, stream) = (Namespace::new("unpermitted").await, "nobody-may-lock-this");
+        let config = ns.user("reader", &["get", "list", "watch"]).await;
+        let replica = Replica::of(stream, ns.locks_with(config), "a", 8);
+        let leading = tokio::spawn({
+            let elector = replica.elector.clone();
+            async move { elector.lead(stream).await }
+        });
+        let named = ["WARN", stream, "missing permission (403): create leases"];
+        eventually("it is logged", async || !log::lines(&named).is_empty()).await;
+        assert!(!leading.is_finished(), "it is tried for a TTL");
+        let error = leading.await.unwrap().unwrap_err();
+        assert!(matches!(error, LockError::ActionRequired(_)), "{error}");
     }
 }

@@ -139,37 +139,6 @@ fn worker() -> Value {
 }
 
 #[tokio::test]
-async fn a_standby_without_update_is_unready_until_the_grant_and_then_stays_ready() {
-    let team = Team::new("ready-grant", json!([leases(&["get", "create", "patch"], &[])])).await;
-    let admin = ControlPlane::shared().await.kube_config();
-    granted(&team.ns.locks_with(admin), "orders", "old", secs(3600)).await;
-    let both = [team.start(RUN, &[]).await, team.start(SERVE, &[]).await];
-    for one in &both {
-        one.is_denied("missing permission: update leases").await;
-        one.is_denied("kubectl create role").await;
-    }
-    let on_the_port_of_the_locks = format!("http://{}/readyz", both[1].process.address().await);
-    assert_eq!(get(&on_the_port_of_the_locks).await.status, 503);
-
-    team.grant(json!([worker()])).await;
-    for one in &both {
-        one.gets_ready().await;
-    }
-    for fault in [
-        Fault::Respond(Canned::status(StatusCode::FORBIDDEN, "Forbidden")),
-        Fault::Cut,
-    ] {
-        team.proxy.clear_rules();
-        let rule = team.proxy.rule(Match::any(), fault);
-        team.proxy.cut_connections();
-        rule.wait_fired(3, LIMIT).await.unwrap();
-        for one in &both {
-            assert_eq!(one.get("/readyz").await.status, 200);
-        }
-    }
-}
-
-#[tokio::test]
 async fn a_server_is_ready_if_it_may_use_any_lease() {
     let everything =
         json!({"apiGroups": ["*"], "resources": ["*"], "verbs": ["*"], "resourceNames": ["orders"]});
@@ -219,79 +188,6 @@ async fn a_server_without_a_role_is_unready_although_a_webhook_cannot_list_its_r
     server.is_denied(": get, update leases").await;
     lists(json!([leases(&["get", "update"], &["orders"])]));
     server.gets_ready().await;
-}
-
-#[tokio::test]
-async fn only_jobs_and_plain_locks_compete_until_the_process_can_patch_its_own_pod() {
-    let team = Team::new("ready-label", json!([worker()])).await;
-    let both = [
-        team.start(RUN, &["--label-leader"]).await,
-        team.start(SERVE, &["--label-leader", "--store=local:locks.db"])
-            .await,
-    ];
-    let mut service = both[1].asks("service", json!({})).await;
-    let without_probes = Process::start(&mut team.command(RUN, &["--label-leader", "--store=local:own.db"]));
-    for one in &both {
-        one.cannot_label("cannot patch resource").await;
-    }
-    let mut limited = both[1].asks("service", json!({"wait_ms": 0})).await;
-    let mut job = team.command(&["run", "orders", "--label-leader", "--no-wait"], &[]);
-    let mut job = Process::start(job.args(["--", "echo", "ran"]));
-    for kind in ["job", "lock"] {
-        hears(&mut both[1].asks(kind, json!({})).await, "leading").await;
-    }
-    hears(&mut service, "cannot patch resource").await;
-    hears(&mut limited, "action-required").await;
-    // The stream is free, because the first `run` does not compete.
-    job.prints("ran").await;
-    assert!(!both[1].process.stderr().contains("a Service can select"));
-    for run in [&both[0].process, &without_probes] {
-        let log = run.stderr();
-        assert!(
-            !log.contains("this process leads") && !log.contains("a Service can select"),
-            "{log}"
-        );
-    }
-
-    let patch =
-        json!({"apiGroups": [""], "resources": ["pods"], "verbs": ["patch"], "resourceNames": ["shop"]});
-    team.grant(json!([worker(), patch])).await;
-    for one in &both {
-        one.cannot_label("Check the variables POD_NAME").await;
-    }
-    team.ns.create_pod(json!({"name": "shop"})).await;
-    for one in &both {
-        one.gets_ready().await;
-    }
-    hears(&mut service, "leading").await;
-    for run in [&both[0].process, &without_probes] {
-        run.logs("this process leads").await;
-    }
-}
-
-#[tokio::test]
-async fn a_policy_that_refuses_the_label_keeps_the_pod_unready() {
-    let team = Team::new("ready-policy", json!([worker()])).await;
-    for status in [StatusCode::BAD_REQUEST, StatusCode::UNPROCESSABLE_ENTITY] {
-        team.proxy.clear_rules();
-        team.proxy.rule(
-            Match::any().path("/pods/"),
-            Fault::Respond(Canned::status(status, "Invalid")),
-        );
-        team.start(RUN, &["--label-leader"])
-            .await
-            .cannot_label("refused the request")
-            .await;
-    }
-    let mut limited = team.command(&["run", "orders", "--label-leader", "--wait=2s"], &[]);
-    let standstill = Standstill::watch();
-    let refused = output(limited.args(["--", "true"])).await;
-    let is_named =
-        refused.code() == Some(69) && refused.stderr.contains("cannot lead orders: no service competes");
-    assert!(
-        is_named || standstill.excuses("the check had no answer within the wait"),
-        "{refused}"
-    );
 }
 
 #[tokio::test]
@@ -367,5 +263,114 @@ async fn only_in_a_pod_does_a_401_say_to_replace_the_pod() {
         let run = Process::start(team.command(RUN, &[]).env("KUBERNETES_SERVICE_HOST", host));
         run.logs("(401)").await;
         assert_eq!(run.stderr().contains("replace the Pod"), !host.is_empty());
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_standby_without_update_is_unready_until_the_grant_and_then_stays_ready() {
+        let team = Team::new("ready-grant", json!([leases(&["get", "create", "patch"], &[])])).await;
+        let admin = ControlPlane::shared().await.kube_config();
+        granted(&team.ns.locks_with(admin), "orders", "old", secs(3600)).await;
+        let both = [team.start(RUN, &[]).await, team.start(SERVE, &[]).await];
+        for one in &both {
+            one.is_denied("missing permission: update leases").await;
+            one.is_denied("kubectl create role").await;
+        }
+        let on_the_port_of_the_locks = format!("http://{}/readyz", both[1].process.address().await);
+        assert_eq!(get(&on_the_port_of_the_locks).await.status, 503);
+
+        team.grant(json!([worker()])).await;
+        for one in &both {
+            one.gets_ready().await;
+        }
+        for fault in [
+            Fault::Respond(Canned::status(StatusCode::FORBIDDEN, "Forbidden")),
+            Fault::Cut,
+        ] {
+            team.proxy.clear_rules();
+            let rule = team.proxy.rule(Match::any(), fault);
+            team.proxy.cut_connections();
+            rule.wait_fired(3, LIMIT).await.unwrap();
+            for one in &both {
+                assert_eq!(one.get("/readyz").await.status, 200);
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn only_jobs_and_plain_locks_compete_until_the_process_can_patch_its_own_pod() {
+        let team = Team::new("ready-label", json!([worker()])).await;
+        let both = [
+            team.start(RUN, &["--label-leader"]).await,
+            team.start(SERVE, &["--label-leader", "--store=local:locks.db"])
+                .await,
+        ];
+        let mut service = both[1].asks("service", json!({})).await;
+        let without_probes =
+            Process::start(&mut team.command(RUN, &["--label-leader", "--store=local:own.db"]));
+        for one in &both {
+            one.cannot_label("cannot patch resource").await;
+        }
+        let mut limited = both[1].asks("service", json!({"wait_ms": 0})).await;
+        let mut job = team.command(&["run", "orders", "--label-leader", "--no-wait"], &[]);
+        let mut job = Process::start(job.args(["--", "echo", "ran"]));
+        for kind in ["job", "lock"] {
+            hears(&mut both[1].asks(kind, json!({})).await, "leading").await;
+        }
+        hears(&mut service, "cannot patch resource").await;
+        hears(&mut limited, "action-required").await;
+        // The stream is free, because the first `run` does not compete.
+        job.prints("ran").await;
+        assert!(!both[1].process.stderr().contains("a Service can select"));
+        for run in [&both[0].process, &without_probes] {
+            let log = run.stderr();
+            assert!(
+                !log.contains("this process leads") && !log.contains("a Service can select"),
+                "{log}"
+            );
+        }
+
+        let patch =
+            json!({"apiGroups": [""], "resources": ["pods"], "verbs": ["patch"], "resourceNames": ["shop"]});
+        team.grant(json!([worker(), patch])).await;
+        for one in &both {
+            one.cannot_label("Check the variables POD_NAME").await;
+        }
+        team.ns.create_pod(json!({"name": "shop"})).await;
+        for one in &both {
+            one.gets_ready().await;
+        }
+        hears(&mut service, "leading").await;
+        for run in [&both[0].process, &without_probes] {
+            run.logs("this process leads").await;
+        }
+    }
+
+    #[tokio::test]
+    async fn a_policy_that_refuses_the_label_keeps_the_pod_unready() {
+        let team = Team::new("ready-policy", json!([worker()])).await;
+        for status in [StatusCode::BAD_REQUEST, StatusCode::UNPROCESSABLE_ENTITY] {
+            team.proxy.clear_rules();
+            team.proxy.rule(
+                Match::any().path("/pods/"),
+                Fault::Respond(Canned::status(status, "Invalid")),
+            );
+            team.start(RUN, &["--label-leader"])
+                .await
+                .cannot_label("refused the request")
+                .await;
+        }
+        let mut limited = team.command(&["run", "orders", "--label-leader", "--wait=2s"], &[]);
+        let standstill = Standstill::watch();
+        let refused = output(limited.args(["--", "true"])).await;
+        let is_named =
+            refused.code() == Some(69) && refused.stderr.contains("cannot lead orders: no service competes");
+        assert!(
+            is_named || standstill.excuses("the check had no answer within the wait"),
+            "{refused}"
+        );
     }
 }

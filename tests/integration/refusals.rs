@@ -67,12 +67,16 @@ async fn a_standby_logs_a_refusal_outlasts_an_outage_and_gives_up_at_the_next_re
     .await;
 }
 
-#[tokio::test]
-async fn a_silent_connection_does_not_hide_the_refusal_on_another() {
-    let ns = Namespace::new("refused-copy").await;
-    let proxy = ns.proxy();
-    proxy.rule(Match::get(ns.path("orders")).times(1), Fault::Hold);
-    proxy.rule(Match::get(ns.path("orders")), unauthorized());
-    let answer = acquire(&ns.locks_behind(&proxy), "orders", "a", secs(STEADY_TTL)).await;
-    assert!(matches!(answer, Err(LockError::ActionRequired(_))), "{answer:?}");
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_silent_connection_does_not_hide_the_refusal_on_another() {
+        let ns = Namespace::new("refused-copy").await;
+        let proxy = ns.proxy();
+        proxy.rule(Match::get(ns.path("orders")).times(1), Fault::Hold);
+        proxy.rule(Match::get(ns.path("orders")), unauthorized());
+        let answer = acquire(&ns.locks_behind(&proxy), "orders", "a", secs(STEADY_TTL)).await;
+        assert!(matches!(answer, Err(LockError::ActionRequired(_))), "{answer:?}");
+    }
 }

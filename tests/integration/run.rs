@@ -18,6 +18,59 @@ mod long {
     mod outage;
     mod repeated;
     mod retry_after;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_credential_plugin_is_not_reaped_with_the_orphans_of_the_command() {
+        let mut place = Place::new("run-plugin").await;
+        let file = |name: &str| place.ns.folder().join(name).display().to_string();
+        let text = std::fs::read_to_string(&place.ns.kubeconfig).unwrap();
+        let mut config: Value = serde_saphyr::from_str(&text).unwrap();
+        let pem = |key: &str| {
+            let data = config["users"][0]["user"][key].as_str().unwrap();
+            String::from_utf8(data_encoding::BASE64.decode(data.as_bytes()).unwrap()).unwrap()
+        };
+        let credential = json!({
+            "apiVersion": "client.authentication.k8s.io/v1",
+            "kind": "ExecCredential",
+            "status": {
+                "clientCertificateData": pem("client-certificate-data"),
+                "clientKeyData": pem("client-key-data"),
+                "expirationTimestamp": "EXPIRES",
+            },
+        });
+        std::fs::write(file("credential"), credential.to_string()).unwrap();
+        let plugin = format!(
+            "echo run >> {}; sed s/EXPIRES/$(date -u -d '2 seconds' +%FT%TZ)/ {}",
+            file("plugin-runs"),
+            file("credential")
+        );
+        config["users"][0]["user"] = json!({"exec": {
+            "apiVersion": "client.authentication.k8s.io/v1",
+            "interactiveMode": "Never",
+            "command": "sh",
+            "args": ["-c", plugin],
+        }});
+        std::fs::write(file("kubeconfig"), config.to_string()).unwrap();
+        place.ns.kubeconfig = file("kubeconfig").into();
+        let orphans = "until [ $(wc -l < plugin-runs) -ge 4 ]; do (sleep 0.01 &); sleep 0.02; done";
+        let output = output(&mut place.command(&["--", "sh", "-c", orphans])).await;
+        let said = output.stderr;
+        assert!(output.status.success(), "{said}");
+        assert!(!said.contains("could not replace"), "{said}");
+    }
+
+    #[tokio::test]
+    async fn with_restart_a_command_that_always_fails_is_started_less_and_less_often() {
+        let place = Place::new("run-fails").await;
+        let _run = place.script(&["--restart"], "date +%s%N >> starts");
+        let starts = place.written("starts", 4).await;
+        let starts: Vec<u64> = starts.iter().map(|start| start.parse().unwrap()).collect();
+        for (number, pair) in starts.windows(2).enumerate() {
+            assert!(pair[1] - pair[0] >= 1_000_000_000 << number, "{starts:?}");
+        }
+    }
 }
 
 use std::{
@@ -162,57 +215,6 @@ async fn only_one_instance_runs_the_command_and_it_learns_about_its_lock() {
         );
     }
     assert!(place.ns.is_free("orders").await);
-}
-
-#[tokio::test]
-async fn a_credential_plugin_is_not_reaped_with_the_orphans_of_the_command() {
-    let mut place = Place::new("run-plugin").await;
-    let file = |name: &str| place.ns.folder().join(name).display().to_string();
-    let text = std::fs::read_to_string(&place.ns.kubeconfig).unwrap();
-    let mut config: Value = serde_saphyr::from_str(&text).unwrap();
-    let pem = |key: &str| {
-        let data = config["users"][0]["user"][key].as_str().unwrap();
-        String::from_utf8(data_encoding::BASE64.decode(data.as_bytes()).unwrap()).unwrap()
-    };
-    let credential = json!({
-        "apiVersion": "client.authentication.k8s.io/v1",
-        "kind": "ExecCredential",
-        "status": {
-            "clientCertificateData": pem("client-certificate-data"),
-            "clientKeyData": pem("client-key-data"),
-            "expirationTimestamp": "EXPIRES",
-        },
-    });
-    std::fs::write(file("credential"), credential.to_string()).unwrap();
-    let plugin = format!(
-        "echo run >> {}; sed s/EXPIRES/$(date -u -d '2 seconds' +%FT%TZ)/ {}",
-        file("plugin-runs"),
-        file("credential")
-    );
-    config["users"][0]["user"] = json!({"exec": {
-        "apiVersion": "client.authentication.k8s.io/v1",
-        "interactiveMode": "Never",
-        "command": "sh",
-        "args": ["-c", plugin],
-    }});
-    std::fs::write(file("kubeconfig"), config.to_string()).unwrap();
-    place.ns.kubeconfig = file("kubeconfig").into();
-    let orphans = "until [ $(wc -l < plugin-runs) -ge 4 ]; do (sleep 0.01 &); sleep 0.02; done";
-    let output = output(&mut place.command(&["--", "sh", "-c", orphans])).await;
-    let said = output.stderr;
-    assert!(output.status.success(), "{said}");
-    assert!(!said.contains("could not replace"), "{said}");
-}
-
-#[tokio::test]
-async fn with_restart_a_command_that_always_fails_is_started_less_and_less_often() {
-    let place = Place::new("run-fails").await;
-    let _run = place.script(&["--restart"], "date +%s%N >> starts");
-    let starts = place.written("starts", 4).await;
-    let starts: Vec<u64> = starts.iter().map(|start| start.parse().unwrap()).collect();
-    for (number, pair) in starts.windows(2).enumerate() {
-        assert!(pair[1] - pair[0] >= 1_000_000_000 << number, "{starts:?}");
-    }
 }
 
 #[tokio::test]

@@ -82,35 +82,6 @@ async fn a_future_that_never_wakes_is_replaced_without_a_wait_for_the_ttl() {
     assert_eq!(term(&ns).await["work"]["failure"], "stalled: no progress for 2s");
 }
 
-#[tokio::test]
-async fn a_blocked_thread_keeps_its_lock_until_that_expires_and_is_fenced_when_it_wakes() {
-    let ns = Namespace::new("blocked").await;
-    let leadership = watched(&ns, STEADY_TTL).lead("orders").await.unwrap();
-    let (wake, woken) = mpsc::channel::<TokenChecker>();
-    let blocked = thread::spawn(move || {
-        let database = woken.recv().unwrap();
-        assert!(!leadership.is_valid());
-        database.check(leadership.stream(), leadership.token().unwrap())
-    });
-    let stalled = eventually("the stall is reported", async || {
-        Some(term(&ns).await).filter(|term| term["work"]["outcome"] == "stalled")
-    })
-    .await;
-    assert_eq!(stalled["released"], Value::Null);
-    let lease = ns.lease("orders").await;
-    assert_eq!(lease["spec"]["leaseDurationSeconds"], STEADY_TTL);
-
-    let standby = Replica::new(ns.locks(), "b", 3600).leads().await;
-    let work = json!({"failures": 1, "failure": "stalled: no progress for 2s"});
-    assert_eq!(term(&ns).await["work"], work);
-    let database = TokenChecker::default();
-    database
-        .check(&stream("orders"), standby.token().unwrap())
-        .unwrap();
-    wake.send(database).unwrap();
-    assert!(blocked.join().unwrap().is_err());
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
 async fn a_coordinator_whose_work_blocks_no_longer_says_that_it_leads() {
     static BEGUN: Notify = Notify::const_new();
@@ -198,4 +169,37 @@ async fn an_unreadable_report_leaves_the_rest_of_the_term_valid() {
         .try_lead("orders")
         .await;
     assert!(refused.unwrap_err().to_string().contains("a_1"));
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_blocked_thread_keeps_its_lock_until_that_expires_and_is_fenced_when_it_wakes() {
+        let ns = Namespace::new("blocked").await;
+        let leadership = watched(&ns, STEADY_TTL).lead("orders").await.unwrap();
+        let (wake, woken) = mpsc::channel::<TokenChecker>();
+        let blocked = thread::spawn(move || {
+            let database = woken.recv().unwrap();
+            assert!(!leadership.is_valid());
+            database.check(leadership.stream(), leadership.token().unwrap())
+        });
+        let stalled = eventually("the stall is reported", async || {
+            Some(term(&ns).await).filter(|term| term["work"]["outcome"] == "stalled")
+        })
+        .await;
+        assert_eq!(stalled["released"], Value::Null);
+        let lease = ns.lease("orders").await;
+        assert_eq!(lease["spec"]["leaseDurationSeconds"], STEADY_TTL);
+
+        let standby = Replica::new(ns.locks(), "b", 3600).leads().await;
+        let work = json!({"failures": 1, "failure": "stalled: no progress for 2s"});
+        assert_eq!(term(&ns).await["work"], work);
+        let database = TokenChecker::default();
+        database
+            .check(&stream("orders"), standby.token().unwrap())
+            .unwrap();
+        wake.send(database).unwrap();
+        assert!(blocked.join().unwrap().is_err());
+    }
 }

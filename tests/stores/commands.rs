@@ -249,59 +249,6 @@ async fn all_work_on_a_file() {
     all_cases_outside_kubernetes(&user).await;
 }
 
-#[tokio::test]
-async fn a_watch_of_redis_forgets_released_locks_and_agrees_with_run() {
-    let server = Redis::start("").await;
-    let user = User::of(Store::at(&server.url(), ()));
-    let jobs: Vec<_> = (100..400).map(|number| format!("job-{number}")).collect();
-    for job in &jobs {
-        user.acquire(job, "a", HOUR).await;
-    }
-    let mut watch = user.watch().await;
-    for _ in 0..=jobs.len() {
-        watch.next().await;
-    }
-    for job in &jobs {
-        user.release(job, "a").await;
-    }
-    for _ in &jobs {
-        assert!(watch.next().await.ends_with(" <none>"));
-    }
-
-    server.ask::<()>(&["CONFIG", "RESETSTAT"]).await;
-    user.acquire("orders", "a", HOUR).await;
-    assert_eq!(watch.next().await, "orders a");
-    server.ask::<()>(&["DEL", "fw:lock:orders"]).await;
-    user.acquire("payments", "p", HOUR).await;
-    assert_eq!(watch.next().await, "payments p");
-    let calls: String = server.ask(&["INFO", "commandstats"]).await;
-    let scripts = calls.lines().filter(|line| line.starts_with("cmdstat_eval"));
-    let scripts: usize = scripts
-        .map(|line| line.split(['=', ',']).nth(1).unwrap().parse::<usize>().unwrap())
-        .sum();
-    assert!(scripts < jobs.len(), "{calls}");
-
-    output(user.command("run orders --no-wait").args(["--", "true"]))
-        .await
-        .assert(75, "held by a");
-    output_with_redis(&mut user.command("status -ojson"))
-        .await
-        .assert(0, r#""holder": "a""#);
-
-    // The watch outlasts a fault, and has not reported that orders is free.
-    assert!(server.ask::<usize>(&["CLIENT", "KILL", "TYPE", "pubsub"]).await > 0);
-    let mut tries = 0;
-    let release = async || {
-        tries += 1;
-        output(&mut user.command("release payments --yes --force")).await
-    };
-    let released = resend_after_standstill(release, has_timed_out).await;
-    // A release that has timed out may have been applied.
-    let was_applied = tries > 1 && released.to_string().contains("nothing to release");
-    released.assert(0, if was_applied { "" } else { "released" });
-    assert_eq!(watch.next().await, "payments <none>");
-}
-
 mod long {
     use super::*;
 
@@ -345,6 +292,59 @@ mod long {
         ] {
             user.says(line, code, "Redis").await;
         }
+    }
+
+    #[tokio::test]
+    async fn a_watch_of_redis_forgets_released_locks_and_agrees_with_run() {
+        let server = Redis::start("").await;
+        let user = User::of(Store::at(&server.url(), ()));
+        let jobs: Vec<_> = (100..400).map(|number| format!("job-{number}")).collect();
+        for job in &jobs {
+            user.acquire(job, "a", HOUR).await;
+        }
+        let mut watch = user.watch().await;
+        for _ in 0..=jobs.len() {
+            watch.next().await;
+        }
+        for job in &jobs {
+            user.release(job, "a").await;
+        }
+        for _ in &jobs {
+            assert!(watch.next().await.ends_with(" <none>"));
+        }
+
+        server.ask::<()>(&["CONFIG", "RESETSTAT"]).await;
+        user.acquire("orders", "a", HOUR).await;
+        assert_eq!(watch.next().await, "orders a");
+        server.ask::<()>(&["DEL", "fw:lock:orders"]).await;
+        user.acquire("payments", "p", HOUR).await;
+        assert_eq!(watch.next().await, "payments p");
+        let calls: String = server.ask(&["INFO", "commandstats"]).await;
+        let scripts = calls.lines().filter(|line| line.starts_with("cmdstat_eval"));
+        let scripts: usize = scripts
+            .map(|line| line.split(['=', ',']).nth(1).unwrap().parse::<usize>().unwrap())
+            .sum();
+        assert!(scripts < jobs.len(), "{calls}");
+
+        output(user.command("run orders --no-wait").args(["--", "true"]))
+            .await
+            .assert(75, "held by a");
+        output_with_redis(&mut user.command("status -ojson"))
+            .await
+            .assert(0, r#""holder": "a""#);
+
+        // The watch outlasts a fault, and has not reported that orders is free.
+        assert!(server.ask::<usize>(&["CLIENT", "KILL", "TYPE", "pubsub"]).await > 0);
+        let mut tries = 0;
+        let release = async || {
+            tries += 1;
+            output(&mut user.command("release payments --yes --force")).await
+        };
+        let released = resend_after_standstill(release, has_timed_out).await;
+        // A release that has timed out may have been applied.
+        let was_applied = tries > 1 && released.to_string().contains("nothing to release");
+        released.assert(0, if was_applied { "" } else { "released" });
+        assert_eq!(watch.next().await, "payments <none>");
     }
 
     mod mongodb {

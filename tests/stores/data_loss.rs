@@ -73,18 +73,6 @@ async fn a_standby_waits_for_a_leader_whose_lock_redis_has_lost() {
 }
 
 #[tokio::test]
-async fn a_standby_waits_for_a_leader_whose_lock_mongodb_has_lost() {
-    let mongo = Mongo::start().await;
-    let database = Client::with_uri_str(&mongo.url)
-        .await
-        .unwrap()
-        .default_database()
-        .unwrap();
-    let drop = async || database.drop().await.unwrap();
-    a_standby_waits_only_for_a_leader_that_may_still_work(&Store::at(&mongo.url, ()), drop).await;
-}
-
-#[tokio::test]
 async fn in_redis_the_end_of_the_work_ends_the_wait_before_or_after_the_loss() {
     let server = Redis::start("").await;
     let store = Store::at(&server.url(), ());
@@ -180,5 +168,17 @@ mod long {
         for _ in 0..2 {
             assert_eq!(holder(&*standby, "orders").await.as_ref(), Some(&leader));
         }
+    }
+
+    #[tokio::test]
+    async fn a_standby_waits_for_a_leader_whose_lock_mongodb_has_lost() {
+        let mongo = Mongo::start().await;
+        let database = Client::with_uri_str(&mongo.url)
+            .await
+            .unwrap()
+            .default_database()
+            .unwrap();
+        let drop = async || database.drop().await.unwrap();
+        a_standby_waits_only_for_a_leader_that_may_still_work(&Store::at(&mongo.url, ()), drop).await;
     }
 }

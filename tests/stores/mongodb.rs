@@ -37,12 +37,6 @@ async fn mongodb_keeps_the_contract() {
     keeps_the_contract(&mongo).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_replica_set_keeps_the_contract() {
-    let mongo = Mongo::replica_set().await;
-    keeps_the_contract(&mongo).await;
-}
-
 #[tokio::test]
 async fn a_replica_set_tells_a_standby_of_a_release() {
     let mongo = Mongo::replica_set().await;
@@ -136,104 +130,6 @@ async fn a_former_holder_that_draws_its_token_late_does_not_change_that_of_the_l
 }
 
 #[tokio::test]
-async fn a_late_release_frees_no_lock_and_a_late_acquisition_keeps_none() {
-    // Not the server of `LEASEWARDEN_TEST_MONGODB`, which may be on another machine.
-    let mongo = Mongo::start_with(&[]).await;
-    let port = mongo.url.rsplit([':', '/']).nth(1).unwrap();
-    let network = Network::to(port.parse().unwrap()).await;
-    let url = format!("mongodb://127.0.0.1:{}/shop?directConnection=true", network.port);
-    let locks = MongoLockService::new(&url).unwrap();
-    keeps_its_lock_after_a_late_release(&locks, &network).await;
-
-    let (stream, ttl) = (StreamName::new("late").unwrap(), Ttl::from_secs(3600).unwrap());
-    let (a, b) = (instance("a"), instance("b"));
-    let mut tries = Vec::new();
-    for _ in 0..2 {
-        tries.push(network.delay(&stream));
-        let acquired = locks.try_acquire(&stream, &a, ttl).await;
-        assert!(matches!(acquired, Err(LockError::Unknown(_))), "{acquired:?}");
-        eventually("a new connection works", async || {
-            locks.release(&stream, &a).await
-        })
-        .await;
-    }
-    let mut last = None;
-    for late in &tries {
-        late.send_replace(true);
-        last = eventually("the acquisition arrives", async || {
-            let lock = locks.record(&stream).await.ok()??;
-            (lock.expires_at > last).then_some(lock.expires_at)
-        })
-        .await;
-    }
-    let acquire = async || locks.try_acquire(&stream, &b, ttl).await;
-    eventually("another instance need not wait for the TTL", acquire).await;
-    let lock = locks.record(&stream).await.unwrap().unwrap();
-    assert!(lock.expires_at.unwrap() >= lock.acquired_at.unwrap() + ttl.as_duration());
-}
-
-#[tokio::test]
-async fn many_calls_at_once_succeed_on_a_slow_server_and_do_not_prolong_an_outage() {
-    let mongo = Mongo::start_with(&[]).await;
-    let locks = MongoLockService::new(&format!("{}?maxPoolSize=1", mongo.url)).unwrap();
-    let (leader, ttl) = (instance("leader"), Ttl::from_secs(3600).unwrap());
-    call(async || locks.try_acquire(&orders(), &leader, ttl).await)
-        .await
-        .unwrap();
-    let slow_down = async |millis: i32| {
-        let slow = delay("findAndModify", millis);
-        mongo.members[0].run_command(slow).await.unwrap();
-    };
-    let acquire = async |stream: &str| {
-        let stream = StreamName::new(stream).unwrap();
-        locks.try_acquire(&stream, &instance("standby"), ttl).await
-    };
-    let standbys = |stream| join_all((0..60).map(move |_| acquire(stream)));
-
-    // Together, the standbys need longer than a call may take.
-    slow_down(100).await;
-    let renew = async {
-        sleep(Duration::from_millis(50)).await;
-        locks.renew(&orders(), &leader, ttl).await
-    };
-    let (first, refusals, last, renewed) =
-        tokio::join!(biased; acquire("first"), standbys("orders"), acquire("last"), renew);
-    renewed.unwrap();
-    for refusal in refusals {
-        assert!(matches!(refusal, Err(LockError::Held { .. })), "{refusal:?}");
-    }
-    assert!(last.unwrap().valid_until > first.unwrap().valid_until + Duration::from_millis(300));
-
-    // Standbys that know the leader only read, and a renewal overtakes those reads too.
-    mongo.members[0]
-        .run_command(delay("aggregate", 100))
-        .await
-        .unwrap();
-    let refused = Cell::new(0);
-    let reads = (0..20).map(|_| acquire("orders").map(|_| refused.update(|count| count + 1)));
-    let renew = async {
-        locks.renew(&orders(), &leader, ttl).await.unwrap();
-        refused.get()
-    };
-    let (_, overtaken_by) = tokio::join!(biased; join_all(reads), renew);
-    assert!(overtaken_by < 15, "{overtaken_by}");
-
-    // One after the other, they would need five minutes.
-    // The server must still be silent if a stall delays their timeout of 5 s.
-    slow_down(9000).await;
-    let renew = async || locks.renew(&orders(), &leader, ttl).await;
-    let calls = join(standbys("unknown"), join_all((0..300).map(|_| renew())));
-    let (acquisitions, renewals) = timeout(LIMIT, calls).await.unwrap();
-    for answer in acquisitions.into_iter().chain(renewals) {
-        assert!(matches!(answer, Err(LockError::Unknown(_))), "{answer:?}");
-    }
-
-    // Before 3.10, the driver would need minutes to clear those calls from its queue.
-    slow_down(0).await;
-    eventually("it renews its lock again", renew).await;
-}
-
-#[tokio::test]
 async fn a_release_does_not_overtake_a_cancelled_acquisition() {
     let mongo = Mongo::start_with(&[]).await;
     let (locks, server) = (locks_in(&mongo), &mongo.members[0]);
@@ -314,6 +210,110 @@ mod long {
         let step_down = doc! { "replSetStepDown": 17, "force": true };
         admin.run_command(step_down).await.unwrap();
         stays_the_leader(&locks, leadership).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_replica_set_keeps_the_contract() {
+        let mongo = Mongo::replica_set().await;
+        keeps_the_contract(&mongo).await;
+    }
+
+    #[tokio::test]
+    async fn a_late_release_frees_no_lock_and_a_late_acquisition_keeps_none() {
+        // Not the server of `LEASEWARDEN_TEST_MONGODB`, which may be on another machine.
+        let mongo = Mongo::start_with(&[]).await;
+        let port = mongo.url.rsplit([':', '/']).nth(1).unwrap();
+        let network = Network::to(port.parse().unwrap()).await;
+        let url = format!("mongodb://127.0.0.1:{}/shop?directConnection=true", network.port);
+        let locks = MongoLockService::new(&url).unwrap();
+        keeps_its_lock_after_a_late_release(&locks, &network).await;
+
+        let (stream, ttl) = (StreamName::new("late").unwrap(), Ttl::from_secs(3600).unwrap());
+        let (a, b) = (instance("a"), instance("b"));
+        let mut tries = Vec::new();
+        for _ in 0..2 {
+            tries.push(network.delay(&stream));
+            let acquired = locks.try_acquire(&stream, &a, ttl).await;
+            assert!(matches!(acquired, Err(LockError::Unknown(_))), "{acquired:?}");
+            eventually("a new connection works", async || {
+                locks.release(&stream, &a).await
+            })
+            .await;
+        }
+        let mut last = None;
+        for late in &tries {
+            late.send_replace(true);
+            last = eventually("the acquisition arrives", async || {
+                let lock = locks.record(&stream).await.ok()??;
+                (lock.expires_at > last).then_some(lock.expires_at)
+            })
+            .await;
+        }
+        let acquire = async || locks.try_acquire(&stream, &b, ttl).await;
+        eventually("another instance need not wait for the TTL", acquire).await;
+        let lock = locks.record(&stream).await.unwrap().unwrap();
+        assert!(lock.expires_at.unwrap() >= lock.acquired_at.unwrap() + ttl.as_duration());
+    }
+
+    #[tokio::test]
+    async fn many_calls_at_once_succeed_on_a_slow_server_and_do_not_prolong_an_outage() {
+        let mongo = Mongo::start_with(&[]).await;
+        let locks = MongoLockService::new(&format!("{}?maxPoolSize=1", mongo.url)).unwrap();
+        let (leader, ttl) = (instance("leader"), Ttl::from_secs(3600).unwrap());
+        call(async || locks.try_acquire(&orders(), &leader, ttl).await)
+            .await
+            .unwrap();
+        let slow_down = async |millis: i32| {
+            let slow = delay("findAndModify", millis);
+            mongo.members[0].run_command(slow).await.unwrap();
+        };
+        let acquire = async |stream: &str| {
+            let stream = StreamName::new(stream).unwrap();
+            locks.try_acquire(&stream, &instance("standby"), ttl).await
+        };
+        let standbys = |stream| join_all((0..60).map(move |_| acquire(stream)));
+
+        // Together, the standbys need longer than a call may take.
+        slow_down(100).await;
+        let renew = async {
+            sleep(Duration::from_millis(50)).await;
+            locks.renew(&orders(), &leader, ttl).await
+        };
+        let (first, refusals, last, renewed) =
+            tokio::join!(biased; acquire("first"), standbys("orders"), acquire("last"), renew);
+        renewed.unwrap();
+        for refusal in refusals {
+            assert!(matches!(refusal, Err(LockError::Held { .. })), "{refusal:?}");
+        }
+        assert!(last.unwrap().valid_until > first.unwrap().valid_until + Duration::from_millis(300));
+
+        // Standbys that know the leader only read, and a renewal overtakes those reads too.
+        mongo.members[0]
+            .run_command(delay("aggregate", 100))
+            .await
+            .unwrap();
+        let refused = Cell::new(0);
+        let reads = (0..20).map(|_| acquire("orders").map(|_| refused.update(|count| count + 1)));
+        let renew = async {
+            locks.renew(&orders(), &leader, ttl).await.unwrap();
+            refused.get()
+        };
+        let (_, overtaken_by) = tokio::join!(biased; join_all(reads), renew);
+        assert!(overtaken_by < 15, "{overtaken_by}");
+
+        // One after the other, they would need five minutes.
+        // The server must still be silent if a stall delays their timeout of 5 s.
+        slow_down(9000).await;
+        let renew = async || locks.renew(&orders(), &leader, ttl).await;
+        let calls = join(standbys("unknown"), join_all((0..300).map(|_| renew())));
+        let (acquisitions, renewals) = timeout(LIMIT, calls).await.unwrap();
+        for answer in acquisitions.into_iter().chain(renewals) {
+            assert!(matches!(answer, Err(LockError::Unknown(_))), "{answer:?}");
+        }
+
+        // Before 3.10, the driver would need minutes to clear those calls from its queue.
+        slow_down(0).await;
+        eventually("it renews its lock again", renew).await;
     }
 }
 

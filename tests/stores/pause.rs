@@ -252,11 +252,6 @@ async fn all_cases(store: Store) {
     );
 }
 
-#[tokio::test]
-async fn on_a_file() {
-    all_cases(Store::file()).await;
-}
-
 mod long {
     use super::*;
 
@@ -268,6 +263,11 @@ mod long {
     #[tokio::test]
     async fn on_redis() {
         all_cases(Store::redis().await).await;
+    }
+
+    #[tokio::test]
+    async fn on_a_file() {
+        all_cases(Store::file()).await;
     }
 
     mod mongodb {

@@ -237,44 +237,6 @@ async fn a_damaged_note_gets_one_warning_and_a_pause_in_a_file_outlasts_a_restar
 }
 
 #[tokio::test]
-async fn a_host_whose_commands_fail_stops_one_healthy_stream() {
-    const STREAMS: [&str; 4] = ["a", "b", "c", "d"];
-    let site = Site::with_a_file();
-    let healthy = STREAMS.map(|stream| site.run("one", &format!("{stream} --spread --restart")));
-    eventually_within(PATIENCE, "one leads all", async || {
-        STREAMS.iter().all(|stream| site.worker(stream).is_some())
-    })
-    .await;
-    let mut before = Instant::now();
-    // With a short TTL, it soon claims its share.
-    let broken = STREAMS.map(|stream| {
-        let mut run = site.command(PROGRAM, &format!("run {stream} --spread --restart --ttl=2s"));
-        Process::start(run.args(["--", "false"]).env("POD_NAME", "two"))
-    });
-    let stops = || {
-        healthy
-            .iter()
-            .map(|run| run.stderr().matches("it is being moved").count() as u64)
-            .sum::<u64>()
-    };
-    eventually_within(PATIENCE, "one stops a stream", async || {
-        let now = Instant::now();
-        let has_stopped = stops() > 0;
-        if !has_stopped {
-            before = now;
-        }
-        has_stopped
-    })
-    .await;
-    // If a process is starved until its note has expired, the next one of its host may try.
-    let stops_more = happens_within(Duration::from_secs(8), async || {
-        stops() > 1 + before.elapsed().as_secs() / 10
-    });
-    assert!(!stops_more.await, "{} streams were stopped", stops());
-    end(broken.into_iter().chain(healthy).collect()).await;
-}
-
-#[tokio::test]
 async fn spreading_needs_restart() {
     let site = Site::with_a_file();
     let mut run = site.command(PROGRAM, "run orders --spread");
@@ -309,6 +271,44 @@ mod long {
             server.port
         )])
         .await;
+    }
+
+    #[tokio::test]
+    async fn a_host_whose_commands_fail_stops_one_healthy_stream() {
+        const STREAMS: [&str; 4] = ["a", "b", "c", "d"];
+        let site = Site::with_a_file();
+        let healthy = STREAMS.map(|stream| site.run("one", &format!("{stream} --spread --restart")));
+        eventually_within(PATIENCE, "one leads all", async || {
+            STREAMS.iter().all(|stream| site.worker(stream).is_some())
+        })
+        .await;
+        let mut before = Instant::now();
+        // With a short TTL, it soon claims its share.
+        let broken = STREAMS.map(|stream| {
+            let mut run = site.command(PROGRAM, &format!("run {stream} --spread --restart --ttl=2s"));
+            Process::start(run.args(["--", "false"]).env("POD_NAME", "two"))
+        });
+        let stops = || {
+            healthy
+                .iter()
+                .map(|run| run.stderr().matches("it is being moved").count() as u64)
+                .sum::<u64>()
+        };
+        eventually_within(PATIENCE, "one stops a stream", async || {
+            let now = Instant::now();
+            let has_stopped = stops() > 0;
+            if !has_stopped {
+                before = now;
+            }
+            has_stopped
+        })
+        .await;
+        // If a process is starved until its note has expired, the next one of its host may try.
+        let stops_more = happens_within(Duration::from_secs(8), async || {
+            stops() > 1 + before.elapsed().as_secs() / 10
+        });
+        assert!(!stops_more.await, "{} streams were stopped", stops());
+        end(broken.into_iter().chain(healthy).collect()).await;
     }
 
     mod mongodb {

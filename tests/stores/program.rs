@@ -67,13 +67,6 @@ async fn the_debug_log_has_the_polls_of_a_standby_on_mongodb() {
     start().logs(r#"operation="poll""#).await;
 }
 
-#[cfg(target_os = "linux")]
-#[tokio::test]
-async fn programs_share_redis() {
-    let server = crate::Redis::start("").await;
-    replaces_a_killed_leader(&server.url()).await;
-}
-
 #[tokio::test]
 async fn status_lists_the_locks_of_all_masters_of_a_redis_cluster() {
     let masters = crate::redis::cluster::<2>().await;
@@ -179,4 +172,15 @@ async fn an_unknown_store_is_explained() {
     let output = output(&mut leasewarden(home.path(), &["status", "--store", "etcd"])).await;
     assert_eq!(output.code(), Some(2));
     assert!(output.stderr.contains("--store must be"), "{output:?}");
+}
+
+mod long {
+    use super::*;
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn programs_share_redis() {
+        let server = crate::Redis::start("").await;
+        replaces_a_killed_leader(&server.url()).await;
+    }
 }

@@ -16,6 +16,19 @@ mod long {
     mod failover;
     mod rights;
     mod shards;
+
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn valkey_keeps_the_contract() {
+        keeps_the_contract(Redis::start_program("valkey-server", "").await, "valkey").await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_cluster_keeps_the_contract() {
+        let [server] = cluster().await;
+        keeps_the_contract(server, "redis+cluster").await;
+    }
 }
 
 use std::time::Duration;
@@ -111,11 +124,6 @@ async fn a_server_keeps_the_contract() {
     keeps_the_contract(server, "redis").await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn valkey_keeps_the_contract() {
-    keeps_the_contract(Redis::start_program("valkey-server", "").await, "valkey").await;
-}
-
 /// A node of a cluster that has met `others`. It takes no stall for a failure.
 async fn cluster_node(program: &str, others: &[Redis]) -> Redis {
     let config = "cluster-enabled yes\ncluster-node-timeout 600000\ncluster-replica-validity-factor 0\ncluster-allow-replica-migration no";
@@ -158,12 +166,6 @@ async fn cluster_starts(node: &Redis) {
         info.contains("cluster_state:ok")
     })
     .await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_keeps_the_contract() {
-    let [server] = cluster().await;
-    keeps_the_contract(server, "redis+cluster").await;
 }
 
 #[tokio::test]

@@ -79,16 +79,21 @@ async fn for_redis_and_an_api_server() {
     }
 }
 
-#[tokio::test]
-async fn for_mongodb() {
-    let file = self_signed(as_from_plain_openssl);
-    let pem = file.path().display();
-    let [ca, certificate] = ["tlsCAFile", "tlsCertificateKeyFile"].map(|option| format!("--{option}={pem}"));
-    let mongo = Mongo::start_with(&["--tlsMode=requireTLS", &ca, &certificate]).await;
-    doctor_says(
-        &format!("--store={}?tlsCAFile={pem}", mongo.url),
-        1,
-        PLAIN_OPENSSL,
-    )
-    .await;
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn for_mongodb() {
+        let file = self_signed(as_from_plain_openssl);
+        let pem = file.path().display();
+        let [ca, certificate] =
+            ["tlsCAFile", "tlsCertificateKeyFile"].map(|option| format!("--{option}={pem}"));
+        let mongo = Mongo::start_with(&["--tlsMode=requireTLS", &ca, &certificate]).await;
+        doctor_says(
+            &format!("--store={}?tlsCAFile={pem}", mongo.url),
+            1,
+            PLAIN_OPENSSL,
+        )
+        .await;
+    }
 }

@@ -97,13 +97,6 @@ fn an_error_does_not_show_the_password() {
     }
 }
 
-#[tokio::test]
-async fn without_a_server_nobody_knows_who_holds_the_lock() {
-    let locks = MongoLockService::new(&format!("mongodb://127.0.0.1:{}", free_port())).unwrap();
-    let answer = timeout(LIMIT, locks.try_acquire(&orders(), &instance("a"), Ttl::DEFAULT)).await;
-    assert!(matches!(answer, Ok(Err(LockError::Unknown(_)))), "{answer:?}");
-}
-
 #[test]
 fn a_wrong_url_is_refused_with_the_right_spelling() {
     for (url, says) in [
@@ -138,5 +131,16 @@ fn a_wrong_url_is_refused_with_the_right_spelling() {
             problem.contains(says) && !problem.contains("secret"),
             "{url}: {problem}"
         );
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn without_a_server_nobody_knows_who_holds_the_lock() {
+        let locks = MongoLockService::new(&format!("mongodb://127.0.0.1:{}", free_port())).unwrap();
+        let answer = timeout(LIMIT, locks.try_acquire(&orders(), &instance("a"), Ttl::DEFAULT)).await;
+        assert!(matches!(answer, Ok(Err(LockError::Unknown(_)))), "{answer:?}");
     }
 }

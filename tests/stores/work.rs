@@ -298,32 +298,36 @@ async fn leads_and_renews(store: &Store) -> u64 {
 mod file {
     use super::*;
 
-    #[tokio::test]
-    async fn shows_how_the_work_is_doing() {
-        let user = &User(Store::file());
-        // One store is enough for the others, because `src/stores/work/tests.rs` shows that all keep the same records.
-        tokio::join!(
-            cases_of_each_store(user),
-            async {
-                a_stalled_leader_is_failing_while_it_holds_the_lock(user).await;
-                doctor_knows_whether_a_watchdog_is_set(user).await;
-            },
-            a_standby_replaces_a_leader_whose_thread_is_blocked(user),
-            a_killed_leader_counts_as_a_failure(user),
-            a_move_that_waits_for_the_work_is_failing(user),
-        );
-    }
+    mod long {
+        use super::*;
 
-    #[tokio::test]
-    async fn an_unreadable_report_never_costs_the_lock() {
-        let user = User(Store::file());
-        for garbage in ["CAST(x'ff00' AS TEXT)", r#"'{"failures": "many"}'"#] {
-            survives(&user, async || {
-                let file = rusqlite::Connection::open(user.0.folder().join("locks.db")).unwrap();
-                file.execute(&format!("UPDATE locks SET work = {garbage}"), [])
-                    .unwrap();
-            })
-            .await;
+        #[tokio::test]
+        async fn shows_how_the_work_is_doing() {
+            let user = &User(Store::file());
+            // One store is enough for the others, because `src/stores/work/tests.rs` shows that all keep the same records.
+            tokio::join!(
+                cases_of_each_store(user),
+                async {
+                    a_stalled_leader_is_failing_while_it_holds_the_lock(user).await;
+                    doctor_knows_whether_a_watchdog_is_set(user).await;
+                },
+                a_standby_replaces_a_leader_whose_thread_is_blocked(user),
+                a_killed_leader_counts_as_a_failure(user),
+                a_move_that_waits_for_the_work_is_failing(user),
+            );
+        }
+
+        #[tokio::test]
+        async fn an_unreadable_report_never_costs_the_lock() {
+            let user = User(Store::file());
+            for garbage in ["CAST(x'ff00' AS TEXT)", r#"'{"failures": "many"}'"#] {
+                survives(&user, async || {
+                    let file = rusqlite::Connection::open(user.0.folder().join("locks.db")).unwrap();
+                    file.execute(&format!("UPDATE locks SET work = {garbage}"), [])
+                        .unwrap();
+                })
+                .await;
+            }
         }
     }
 }

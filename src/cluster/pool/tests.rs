@@ -116,22 +116,6 @@ async fn a_replaced_connection_comes_back_if_no_new_one_can_be_opened() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn failures_cause_five_new_connections_and_then_four_a_minute() {
-    for statuses in [[429, 429], [503, 503], [200, 500]] {
-        let mut client = Client::new();
-        for status in statuses.into_iter().cycle().take(6000) {
-            client.ask(LEASE, status);
-            sleep(SECOND / 10).await;
-        }
-        assert!(
-            (40..=1 + 5 + 40).contains(&client.opened),
-            "{statuses:?}: {}",
-            client.opened
-        );
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn each_watch_of_a_standby_opens_the_connection_for_its_takeover() {
     let mut client = Client::new();
     for connection in 1..4 {
@@ -155,4 +139,24 @@ async fn with_http1_each_watch_has_a_new_connection_and_the_idle_one_stays() {
         sleep(SECOND * 40).await;
     }
     assert_eq!(client.ask(LEASE, 200), 1);
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn failures_cause_five_new_connections_and_then_four_a_minute() {
+        for statuses in [[429, 429], [503, 503], [200, 500]] {
+            let mut client = Client::new();
+            for status in statuses.into_iter().cycle().take(6000) {
+                client.ask(LEASE, status);
+                sleep(SECOND / 10).await;
+            }
+            assert!(
+                (40..=1 + 5 + 40).contains(&client.opened),
+                "{statuses:?}: {}",
+                client.opened
+            );
+        }
+    }
 }

@@ -200,37 +200,41 @@ impl World {
     }
 }
 
-#[tokio::test(start_paused = true)]
-async fn after_any_calls_every_stream_is_worked_on_or_released() {
-    for seed in 0..100 {
-        seed_jitter(seed);
-        let store = Store::new();
-        store.state().latency = Duration::from_millis(fastrand::u64(..50));
-        let world = Arc::new(World {
-            replicas: [(); 2].map(|()| LeaderElectionCoordinator::new(store.elector(15))),
-            store,
-            is_calm: AtomicBool::new(false),
-            working: Mutex::default(),
-            started: Mutex::default(),
-            failures: Mutex::default(),
-        });
-        for stream in STREAMS {
-            (0..2).for_each(|replica| world.register(replica, stream));
+mod long {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn after_any_calls_every_stream_is_worked_on_or_released() {
+        for seed in 0..100 {
+            seed_jitter(seed);
+            let store = Store::new();
+            store.state().latency = Duration::from_millis(fastrand::u64(..50));
+            let world = Arc::new(World {
+                replicas: [(); 2].map(|()| LeaderElectionCoordinator::new(store.elector(15))),
+                store,
+                is_calm: AtomicBool::new(false),
+                working: Mutex::default(),
+                started: Mutex::default(),
+                failures: Mutex::default(),
+            });
+            for stream in STREAMS {
+                (0..2).for_each(|replica| world.register(replica, stream));
+            }
+            for _ in 0..40 {
+                tokio::spawn(Arc::clone(&world).call());
+                sleep(a_while()).await;
+            }
+            world.is_calm.store(true, Relaxed);
+            sleep(CALL_TIMEOUT + secs(1.0)).await;
+            world.check_settled().await;
+            world.store.state().next_outage = None;
+            for coordinator in &world.replicas {
+                // A shutdown also waits for a stream that is being removed.
+                let _ = coordinator.unregister("a").now_or_never();
+                assert_eq!(coordinator.shutdown(secs(10.0)).await, Ok(()), "seed {seed}");
+            }
+            world.check_settled().await;
+            assert_eq!(*lock(&world.failures), [""; 0], "seed {seed}");
         }
-        for _ in 0..40 {
-            tokio::spawn(Arc::clone(&world).call());
-            sleep(a_while()).await;
-        }
-        world.is_calm.store(true, Relaxed);
-        sleep(CALL_TIMEOUT + secs(1.0)).await;
-        world.check_settled().await;
-        world.store.state().next_outage = None;
-        for coordinator in &world.replicas {
-            // A shutdown also waits for a stream that is being removed.
-            let _ = coordinator.unregister("a").now_or_never();
-            assert_eq!(coordinator.shutdown(secs(10.0)).await, Ok(()), "seed {seed}");
-        }
-        world.check_settled().await;
-        assert_eq!(*lock(&world.failures), [""; 0], "seed {seed}");
     }
 }

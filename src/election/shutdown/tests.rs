@@ -77,13 +77,6 @@ async fn hand_over(streams: usize, ttl: u64, write: Duration) -> (Duration, Dura
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_thousand_streams_are_handed_over_at_the_pace_of_a_slow_store() {
-    let write = secs(0.01);
-    let (gap, _) = hand_over(1000, 60, write).await;
-    assert!(gap <= write * 20, "{gap:?}");
-}
-
-#[tokio::test(start_paused = true)]
 async fn sixteen_streams_wait_for_nothing_but_the_store() {
     let write = secs(0.003);
     let (gap, took) = hand_over(16, 15, write).await;
@@ -151,5 +144,16 @@ async fn a_standby_stops_at_once_unless_it_has_an_acquisition_to_undo() {
                 .iter()
                 .all(|status| status.role == Role::Stopped)
         );
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_thousand_streams_are_handed_over_at_the_pace_of_a_slow_store() {
+        let write = secs(0.01);
+        let (gap, _) = hand_over(1000, 60, write).await;
+        assert!(gap <= write * 20, "{gap:?}");
     }
 }

@@ -53,19 +53,6 @@ async fn a_standby_leaves_a_broken_server_within_a_minute() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_slow_webhook_causes_few_new_connections() {
-    for (seconds, streams) in [(3, 1), (6, 1), (3, 8), (6, 8)] {
-        let a = Process::new(&Server::new(), "a");
-        let names = &["a", "b", "c", "d", "e", "f", "g", "h"][..streams];
-        let leaderships = join_all(names.iter().map(|name| a.lead_stream(name, 15))).await;
-        a.disturb(move |sent| (sent.verb == "update").then_some(Fault::Late(seconds)));
-        sleep(SECOND * 150).await;
-        assert!(leaderships.into_iter().all(|led| led.unwrap().is_valid()));
-        assert!(a.connections() <= 6, "{seconds} {streams}: {}", a.connections());
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_server_that_is_behind_with_its_queue_causes_few_new_connections() {
     let a = Process::new(&Server::new(), "a");
     let began = Instant::now();
@@ -81,4 +68,21 @@ async fn a_server_that_is_behind_with_its_queue_causes_few_new_connections() {
         join_all(names.iter().map(|name| a.acquire(name, 60))).await;
     }
     assert!(a.connections() <= 6, "{}", a.connections());
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_webhook_causes_few_new_connections() {
+        for (seconds, streams) in [(3, 1), (6, 1), (3, 8), (6, 8)] {
+            let a = Process::new(&Server::new(), "a");
+            let names = &["a", "b", "c", "d", "e", "f", "g", "h"][..streams];
+            let leaderships = join_all(names.iter().map(|name| a.lead_stream(name, 15))).await;
+            a.disturb(move |sent| (sent.verb == "update").then_some(Fault::Late(seconds)));
+            sleep(SECOND * 150).await;
+            assert!(leaderships.into_iter().all(|led| led.unwrap().is_valid()));
+            assert!(a.connections() <= 6, "{seconds} {streams}: {}", a.connections());
+        }
+    }
 }

@@ -24,42 +24,6 @@ async fn lock_once(process: &Process, name: &str) -> Option<FencingToken> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lock_that_is_taken_again_costs_two_writes() {
-    // Without a pause, about 100 ms pass in 50 turns. Then the process reads once, to let standbys go first.
-    for (pause, reads) in [(0, 2), (1, 0)] {
-        let a = Process::new(&Server::new(), "a");
-        let mut tokens = vec![lock_once(&a, "orders").await];
-        a.disturb(|_| None);
-        for _ in 0..120 {
-            if pause > 0 {
-                sleep(SECOND * pause).await;
-            }
-            tokens.push(lock_once(&a, "orders").await);
-        }
-        assert_eq!((a.sent("get").len(), a.sent("update").len()), (reads, 240));
-        assert!(tokens.is_sorted_by(|a, b| a < b));
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn processes_that_alternate_send_no_write_in_vain() {
-    for may_watch in [true, false] {
-        let server = Server::new();
-        let processes = ["a", "b"].map(|id| Process::new(&server, id));
-        for process in processes.iter().filter(|_| !may_watch) {
-            process.fail("list", usize::MAX, Fault::Refuse(403, 0));
-        }
-        for process in processes.iter().cycle().take(100) {
-            lock_once(process, "orders").await;
-            sleep(SECOND / 20).await;
-        }
-        // Without a watch, only a conflict can tell a process that it is not alone.
-        let sent = (processes[1].sent("get").len(), processes[1].sent("update").len());
-        assert_eq!(sent, (50, 100 + usize::from(!may_watch)));
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn no_answer_rests_on_a_remembered_lease() {
     for change in ["held", "expired", "released", "deleted", "recreated"] {
         let server = Server::new();
@@ -96,15 +60,6 @@ async fn a_release_in_the_name_of_another_holder_does_not_rest_on_a_remembered_l
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_so_many_leases_are_remembered() {
-    let a = Process::new(&Server::new(), "a");
-    for n in 0..300 {
-        lock_once(&a, &format!("s{n}")).await;
-        assert!(a.locks.recent.len() <= 256 && lock(&a.locks.streams).is_empty());
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_process_watches_a_few_streams_by_name_and_more_with_one_watch() {
     let server = Server::new();
     let (a, b) = (Process::new(&server, "a"), Process::new(&server, "b"));
@@ -132,5 +87,54 @@ async fn a_process_watches_a_few_streams_by_name_and_more_with_one_watch() {
     for (leadership, standby) in competitions {
         leadership.release().await;
         assert_eq!(leads_after(standby).await, 0);
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_lock_that_is_taken_again_costs_two_writes() {
+        // Without a pause, about 100 ms pass in 50 turns. Then the process reads once, to let standbys go first.
+        for (pause, reads) in [(0, 2), (1, 0)] {
+            let a = Process::new(&Server::new(), "a");
+            let mut tokens = vec![lock_once(&a, "orders").await];
+            a.disturb(|_| None);
+            for _ in 0..120 {
+                if pause > 0 {
+                    sleep(SECOND * pause).await;
+                }
+                tokens.push(lock_once(&a, "orders").await);
+            }
+            assert_eq!((a.sent("get").len(), a.sent("update").len()), (reads, 240));
+            assert!(tokens.is_sorted_by(|a, b| a < b));
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn processes_that_alternate_send_no_write_in_vain() {
+        for may_watch in [true, false] {
+            let server = Server::new();
+            let processes = ["a", "b"].map(|id| Process::new(&server, id));
+            for process in processes.iter().filter(|_| !may_watch) {
+                process.fail("list", usize::MAX, Fault::Refuse(403, 0));
+            }
+            for process in processes.iter().cycle().take(100) {
+                lock_once(process, "orders").await;
+                sleep(SECOND / 20).await;
+            }
+            // Without a watch, only a conflict can tell a process that it is not alone.
+            let sent = (processes[1].sent("get").len(), processes[1].sent("update").len());
+            assert_eq!(sent, (50, 100 + usize::from(!may_watch)));
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_so_many_leases_are_remembered() {
+        let a = Process::new(&Server::new(), "a");
+        for n in 0..300 {
+            lock_once(&a, &format!("s{n}")).await;
+            assert!(a.locks.recent.len() <= 256 && lock(&a.locks.streams).is_empty());
+        }
     }
 }

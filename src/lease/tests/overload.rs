@@ -159,11 +159,6 @@ async fn carries_what_fits(outage: u32, load: fn(u32) -> Load, capacities: &[u32
 }
 
 #[tokio::test(start_paused = true)]
-async fn with_half_the_capacity_the_streams_that_fit_keep_their_leaders() {
-    carries_what_fits(0, Load::Queues, &[10]).await;
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_few_streams_and_a_job_wait_only_for_their_own_requests() {
     let cluster = Cluster::new(5, 1);
     cluster.run(Load::Healthy, 3).await;
@@ -175,99 +170,6 @@ async fn a_few_streams_and_a_job_wait_only_for_their_own_requests() {
     cluster.processes[0].acquire("job", 15).await.unwrap();
     // One write creates the Lease, and one locks it.
     assert_eq!(began.elapsed().as_secs(), 8);
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_refused_release_is_repeated_while_acquisitions_wait() {
-    let cluster = Cluster::new(40, 1);
-    let process = &cluster.processes[0];
-    let leadership = process.lead(HOUR).await.unwrap();
-    cluster.run(Load::Down, 30).await;
-    cluster.run(Load::Queues(4), 150).await;
-    let refusal = process.acquire_as_service("other").await.unwrap_err().to_string();
-    assert!(refusal.contains("too busy"), "{refusal}");
-    let id = InstanceId::new(leadership.instance()).unwrap();
-    let orders = leadership.stream();
-    cluster.run(Load::Down, 0).await;
-    process.locks.release(orders, &id).await.unwrap_err();
-    cluster.run(Load::Webhook(4000, 4000), 0).await;
-    process.locks.release(orders, &id).await.unwrap();
-}
-
-#[tokio::test(start_paused = true)]
-async fn an_overload_holds_back_a_service_and_says_so_but_lets_a_job_run() {
-    let cluster = Cluster::new(40, 1);
-    let process = &cluster.processes[0];
-    cluster.run(Load::Healthy, 3).await;
-    cluster.run(Load::Queues(4), 150).await;
-    let refusal = process.acquire_as_service("other").await.unwrap_err().to_string();
-    assert!(refusal.contains("not sent: this process holds back"), "{refusal}");
-    cluster.run(Load::Webhook(2000, 2000), 5).await;
-    let elector = LeaderElector::new(process.locks.clone());
-    let jobs = async { tokio::join!(elector.try_lead("job"), process.acquire("raw", 15)) };
-    let (job, raw) = timeout(SECOND * 7, jobs).await.unwrap();
-    assert!(job.is_ok() && raw.is_ok());
-    assert!(process.locks.api.admission.is_overloaded());
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_stall_holds_back_a_service_without_blaming_the_renewals() {
-    let cluster = Cluster::new(40, 1);
-    cluster.run(Load::Healthy, 3).await;
-    cluster.run(Load::Silent, 40).await;
-    let refusal = cluster.processes[0].acquire_as_service("other").await;
-    let refusal = refusal.unwrap_err().to_string();
-    let cause = "not sent: this process holds back acquisitions while the API server does not answer";
-    assert!(refusal.contains(cause), "{refusal}");
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_stall_that_begins_with_a_few_late_writes_is_no_overload() {
-    let cluster = Cluster::new(40, 1);
-    cluster.run(Load::Healthy, 20).await;
-    cluster.run(Load::Webhook(5000, 5000), 2).await;
-    cluster.run(Load::Silent, 28).await;
-    cluster.run(Load::Webhook(2000, 2000), 30).await;
-    assert_eq!(cluster.stable(0), 40);
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_stall_of_a_server_whose_writes_are_always_late_is_no_overload() {
-    for stall in [5, 20] {
-        let cluster = Cluster::new(20, 1);
-        let webhook = Load::Webhook(5000, 5000);
-        for (load, seconds) in [
-            (Load::Healthy, 3),
-            (webhook, 40),
-            (Load::Silent, stall),
-            (webhook, 30),
-        ] {
-            cluster.run(load, seconds).await;
-        }
-        assert_eq!(cluster.stable(0), 20, "{stall}");
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn after_a_stall_that_looked_like_an_overload_slow_acquisitions_run_side_by_side() {
-    let cluster = Cluster::new(40, 1);
-    cluster.run(Load::Healthy, 24).await;
-    cluster.run(Load::Webhook(5000, 5000), 12).await;
-    cluster.run(Load::Silent, 28).await;
-    assert!(cluster.processes[0].locks.api.admission.is_overloaded());
-    cluster.run(Load::Webhook(3000, 3000), 50).await;
-    assert_eq!(cluster.stable(0), 40);
-}
-
-#[tokio::test(start_paused = true)]
-async fn an_overload_that_ends_in_a_stall_does_not_slow_down_the_recovery() {
-    let cluster = Cluster::new(40, 1);
-    cluster.run(Load::Healthy, 3).await;
-    cluster.run(Load::Queues(4), 70).await;
-    assert!(cluster.processes[0].locks.api.admission.is_overloaded());
-    cluster.run(Load::Silent, 28).await;
-    cluster.run(Load::Webhook(1000, 1000), 30).await;
-    assert_eq!(cluster.stable(0), 40);
 }
 
 mod long {
@@ -384,6 +286,104 @@ mod long {
         ] {
             cluster.run(load, seconds).await;
         }
+        assert_eq!(cluster.stable(0), 40);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn with_half_the_capacity_the_streams_that_fit_keep_their_leaders() {
+        carries_what_fits(0, Load::Queues, &[10]).await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_refused_release_is_repeated_while_acquisitions_wait() {
+        let cluster = Cluster::new(40, 1);
+        let process = &cluster.processes[0];
+        let leadership = process.lead(HOUR).await.unwrap();
+        cluster.run(Load::Down, 30).await;
+        cluster.run(Load::Queues(4), 150).await;
+        let refusal = process.acquire_as_service("other").await.unwrap_err().to_string();
+        assert!(refusal.contains("too busy"), "{refusal}");
+        let id = InstanceId::new(leadership.instance()).unwrap();
+        let orders = leadership.stream();
+        cluster.run(Load::Down, 0).await;
+        process.locks.release(orders, &id).await.unwrap_err();
+        cluster.run(Load::Webhook(4000, 4000), 0).await;
+        process.locks.release(orders, &id).await.unwrap();
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_overload_holds_back_a_service_and_says_so_but_lets_a_job_run() {
+        let cluster = Cluster::new(40, 1);
+        let process = &cluster.processes[0];
+        cluster.run(Load::Healthy, 3).await;
+        cluster.run(Load::Queues(4), 150).await;
+        let refusal = process.acquire_as_service("other").await.unwrap_err().to_string();
+        assert!(refusal.contains("not sent: this process holds back"), "{refusal}");
+        cluster.run(Load::Webhook(2000, 2000), 5).await;
+        let elector = LeaderElector::new(process.locks.clone());
+        let jobs = async { tokio::join!(elector.try_lead("job"), process.acquire("raw", 15)) };
+        let (job, raw) = timeout(SECOND * 7, jobs).await.unwrap();
+        assert!(job.is_ok() && raw.is_ok());
+        assert!(process.locks.api.admission.is_overloaded());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stall_holds_back_a_service_without_blaming_the_renewals() {
+        let cluster = Cluster::new(40, 1);
+        cluster.run(Load::Healthy, 3).await;
+        cluster.run(Load::Silent, 40).await;
+        let refusal = cluster.processes[0].acquire_as_service("other").await;
+        let refusal = refusal.unwrap_err().to_string();
+        let cause = "not sent: this process holds back acquisitions while the API server does not answer";
+        assert!(refusal.contains(cause), "{refusal}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stall_that_begins_with_a_few_late_writes_is_no_overload() {
+        let cluster = Cluster::new(40, 1);
+        cluster.run(Load::Healthy, 20).await;
+        cluster.run(Load::Webhook(5000, 5000), 2).await;
+        cluster.run(Load::Silent, 28).await;
+        cluster.run(Load::Webhook(2000, 2000), 30).await;
+        assert_eq!(cluster.stable(0), 40);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stall_of_a_server_whose_writes_are_always_late_is_no_overload() {
+        for stall in [5, 20] {
+            let cluster = Cluster::new(20, 1);
+            let webhook = Load::Webhook(5000, 5000);
+            for (load, seconds) in [
+                (Load::Healthy, 3),
+                (webhook, 40),
+                (Load::Silent, stall),
+                (webhook, 30),
+            ] {
+                cluster.run(load, seconds).await;
+            }
+            assert_eq!(cluster.stable(0), 20, "{stall}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn after_a_stall_that_looked_like_an_overload_slow_acquisitions_run_side_by_side() {
+        let cluster = Cluster::new(40, 1);
+        cluster.run(Load::Healthy, 24).await;
+        cluster.run(Load::Webhook(5000, 5000), 12).await;
+        cluster.run(Load::Silent, 28).await;
+        assert!(cluster.processes[0].locks.api.admission.is_overloaded());
+        cluster.run(Load::Webhook(3000, 3000), 50).await;
+        assert_eq!(cluster.stable(0), 40);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_overload_that_ends_in_a_stall_does_not_slow_down_the_recovery() {
+        let cluster = Cluster::new(40, 1);
+        cluster.run(Load::Healthy, 3).await;
+        cluster.run(Load::Queues(4), 70).await;
+        assert!(cluster.processes[0].locks.api.admission.is_overloaded());
+        cluster.run(Load::Silent, 28).await;
+        cluster.run(Load::Webhook(1000, 1000), 30).await;
         assert_eq!(cluster.stable(0), 40);
     }
 }

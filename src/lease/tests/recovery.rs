@@ -90,60 +90,11 @@ async fn if_requests_take_a_second_after_a_stall_all_streams_are_led_and_all_job
     recovers_within(TTL, story).await;
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_renewal_that_is_applied_after_a_long_stall_does_not_delay_its_own_process() {
-    for grace_period in [Duration::ZERO, SECOND / 10, TTL / 4] {
-        let story = Story {
-            grace_period,
-            ..story(5, 1, Kind::Stall, 40, SECOND)
-        };
-        recovers_within(TTL / 2, story).await;
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn if_every_tenth_request_is_refused_after_a_restart_all_streams_are_led() {
-    let story = Story {
-        refuses: true,
-        ..story(100, 1, Kind::Restart(502, 0), 20, SECOND / 10)
-    };
-    recovers_within(TTL, story).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn after_a_spike_the_backlog_of_short_locks_clears_within_seconds() {
-    let story = Story {
-        plain_locks: 20,
-        spike: Some((SECOND * 4, SECOND * 4)),
-        ..story(5, 1, Kind::Stall, 0, SECOND / 10)
-    };
-    recovers_within(SECOND * 5, story).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn if_requests_always_take_three_seconds_a_spike_holds_nothing_back() {
-    let story = Story {
-        spike: Some((SECOND * 8, SECOND * 10)),
-        ..story(60, 1, Kind::Stall, 0, SECOND * 3)
-    };
-    recovers_within(QUICK_ENOUGH, story).await;
-}
-
 /// A minute of slow requests, which no quick second follows.
 fn slow_disk(streams: usize, latency: Duration) -> Story {
     let mut story = story(streams, 2, Kind::SlowDisk, 60, latency);
     story.outages[0].quick = Duration::ZERO;
     story
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_slow_disk_that_looks_like_an_overload_is_soon_forgotten() {
-    recovers_within(QUICK_ENOUGH * 3 / 2, slow_disk(40, SECOND * 2)).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_slow_disk_holds_nothing_back_in_a_process_with_few_streams() {
-    recovers_within(QUICK_ENOUGH, slow_disk(16, SECOND * 3)).await;
 }
 
 mod long {
@@ -216,5 +167,54 @@ mod long {
         compare("callers that got their locks", |it| {
             it.callers.iter().filter(|(_, result)| result.is_ok()).count()
         });
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_renewal_that_is_applied_after_a_long_stall_does_not_delay_its_own_process() {
+        for grace_period in [Duration::ZERO, SECOND / 10, TTL / 4] {
+            let story = Story {
+                grace_period,
+                ..story(5, 1, Kind::Stall, 40, SECOND)
+            };
+            recovers_within(TTL / 2, story).await;
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn if_every_tenth_request_is_refused_after_a_restart_all_streams_are_led() {
+        let story = Story {
+            refuses: true,
+            ..story(100, 1, Kind::Restart(502, 0), 20, SECOND / 10)
+        };
+        recovers_within(TTL, story).await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn after_a_spike_the_backlog_of_short_locks_clears_within_seconds() {
+        let story = Story {
+            plain_locks: 20,
+            spike: Some((SECOND * 4, SECOND * 4)),
+            ..story(5, 1, Kind::Stall, 0, SECOND / 10)
+        };
+        recovers_within(SECOND * 5, story).await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn if_requests_always_take_three_seconds_a_spike_holds_nothing_back() {
+        let story = Story {
+            spike: Some((SECOND * 8, SECOND * 10)),
+            ..story(60, 1, Kind::Stall, 0, SECOND * 3)
+        };
+        recovers_within(QUICK_ENOUGH, story).await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_disk_that_looks_like_an_overload_is_soon_forgotten() {
+        recovers_within(QUICK_ENOUGH * 3 / 2, slow_disk(40, SECOND * 2)).await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_disk_holds_nothing_back_in_a_process_with_few_streams() {
+        recovers_within(QUICK_ENOUGH, slow_disk(16, SECOND * 3)).await;
     }
 }

@@ -173,24 +173,6 @@ mod tests {
     }
 
     #[test]
-    fn each_replica_gets_at_least_half_of_its_share_and_few_of_them_race() {
-        for (count, hosts) in [(2, 2), (3, 3), (5, 5), (30, 30), (3, 1), (30, 1), (6, 2)] {
-            // If several hosts each have several processes, the last winner of the next host races too.
-            let extra = usize::from(1 < hosts && hosts < count);
-            let mut replicas: Vec<_> = (0..count).map(|_| Races::default()).collect();
-            // Then half of them leave.
-            for count in [count, count / 2] {
-                let (wins, conflicts) = compete(&mut replicas[..count], hosts, 100 * count);
-                assert!(wins.iter().all(|&wins| wins >= 50), "{hosts} {wins:?}");
-                assert!(
-                    conflicts <= 100 * count * (3 + extra + count / 10),
-                    "{hosts} {count}: {conflicts}"
-                );
-            }
-        }
-    }
-
-    #[test]
     fn processes_that_share_a_name_back_off() {
         for hosts in [1, 2, 3] {
             let mut races = Races::default();
@@ -225,6 +207,28 @@ mod tests {
                     races.backoff_after(alone(seen), alone("standby")).as_millis(),
                     millis
                 );
+            }
+        }
+    }
+
+    mod long {
+        use super::*;
+
+        #[test]
+        fn each_replica_gets_at_least_half_of_its_share_and_few_of_them_race() {
+            for (count, hosts) in [(2, 2), (3, 3), (5, 5), (30, 30), (3, 1), (30, 1), (6, 2)] {
+                // If several hosts each have several processes, the last winner of the next host races too.
+                let extra = usize::from(1 < hosts && hosts < count);
+                let mut replicas: Vec<_> = (0..count).map(|_| Races::default()).collect();
+                // Then half of them leave.
+                for count in [count, count / 2] {
+                    let (wins, conflicts) = compete(&mut replicas[..count], hosts, 100 * count);
+                    assert!(wins.iter().all(|&wins| wins >= 50), "{hosts} {wins:?}");
+                    assert!(
+                        conflicts <= 100 * count * (3 + extra + count / 10),
+                        "{hosts} {count}: {conflicts}"
+                    );
+                }
             }
         }
     }

@@ -88,28 +88,6 @@ fn valid_until(line: &Value) -> Instant {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_survives_what_the_docs_say() {
-    for (ttl, fault) in Fault::documented("`serve`").repeat(20) {
-        let store = Store::new();
-        let mut client = Server::new(store.clone())
-            .post("lead", json!({"ttl_ms": ttl * 1000}))
-            .await;
-        let mut until = valid_until(&client.hears("leading").await.0);
-        fault.begin(&store);
-        let began = Instant::now();
-        while began.elapsed().as_secs() < ttl * 2 {
-            let line = client.next().await;
-            // A client stops unless the next line comes before the grant of this one ends.
-            assert!(
-                line["event"] == "leading" && Instant::now() < until,
-                "TTL {ttl}: {fault:?}"
-            );
-            until = valid_until(&line);
-        }
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn each_line_comes_well_within_five_seconds_whatever_the_ttl() {
     for ttl in [15_000, 600_000, 86_400_000] {
         let server = Server::new(Store::new());
@@ -284,4 +262,30 @@ async fn an_unknown_kind_is_refused() {
         problem["detail"],
         r#"the header Leasewarden-Kind must be "service" or "job" or "lock" or "nested""#
     );
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_client_survives_what_the_docs_say() {
+        for (ttl, fault) in Fault::documented("`serve`").repeat(20) {
+            let store = Store::new();
+            let mut client = Server::new(store.clone())
+                .post("lead", json!({"ttl_ms": ttl * 1000}))
+                .await;
+            let mut until = valid_until(&client.hears("leading").await.0);
+            fault.begin(&store);
+            let began = Instant::now();
+            while began.elapsed().as_secs() < ttl * 2 {
+                let line = client.next().await;
+                // A client stops unless the next line comes before the grant of this one ends.
+                assert!(
+                    line["event"] == "leading" && Instant::now() < until,
+                    "TTL {ttl}: {fault:?}"
+                );
+                until = valid_until(&line);
+            }
+        }
+    }
 }

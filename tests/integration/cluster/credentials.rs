@@ -49,59 +49,6 @@ pub(super) fn only(user: &Value) -> Value {
     changes
 }
 
-#[tokio::test]
-async fn tokens_and_impersonation_work_as_with_kubectl() {
-    let access = Access::new("tokens").await;
-    let token = access.token("worker").await;
-    access.write("token", format!("{token}\n"));
-    access.write("blank", "\n");
-    for (what, user) in [
-        ("a token", json!({"token": token})),
-        ("a file that ends in a newline", json!({"tokenFile": "token"})),
-        (
-            "a file beside an old token",
-            json!({"tokenFile": "token", "token": "old"}),
-        ),
-    ] {
-        access.works(what, only(&user), &[]).await;
-    }
-    for (what, user, advice) in [
-        (
-            "a wrong token",
-            json!({"token": "wrong"}),
-            "rejected this program's credentials (401)",
-        ),
-        (
-            "a missing file",
-            json!({"tokenFile": "missing"}),
-            "missing: No such file",
-        ),
-        (
-            "an empty file",
-            json!({"tokenFile": "blank"}),
-            "should have credentials, but is empty",
-        ),
-        (
-            "a password",
-            json!({"username": "me", "password": "secret"}),
-            "missing permission (403)",
-        ),
-        (
-            "an old provider",
-            json!({"auth-provider": {"name": "gcp"}}),
-            "Use a credential plugin",
-        ),
-    ] {
-        access.fails(what, only(&user), &[], advice).await;
-    }
-    let root = json!({"user": {"as": "somebody", "as-groups": ["system:masters"]}});
-    access.works("impersonation", root, &[]).await;
-    let nobody = json!({"user": {"as": "nobody"}});
-    access
-        .fails("without permissions", nobody, &[], "missing permission (403)")
-        .await;
-}
-
 /// The API server closes a connection after a 401. A new service also lists the Leases, so about every second first call meets a GOAWAY.
 #[tokio::test]
 async fn the_first_call_with_a_wrong_token_names_the_credentials() {
@@ -139,22 +86,79 @@ async fn each_request_of_a_burst_is_answered_although_the_server_keeps_closing_c
     join_all((0..48).map(read)).await;
 }
 
-#[tokio::test]
-async fn a_token_file_is_read_again_when_its_token_is_replaced() {
-    let access = Access::new("token-file").await;
-    let (old, new) = (access.token("old").await, access.token("new").await);
-    let file = access.write("token", format!("{old}\n"));
-    let locks = access.locks(&json!({"tokenFile": file})).await;
-    granted(&locks, "orders", "a", secs(60)).await;
-    std::fs::write(&file, new).unwrap();
-    // Its tokens are invalid now.
-    access.kubectl(&["delete", "serviceaccount", "old"]).await;
-    eventually("the old token is refused", async || {
-        acquire(&locks, "payments", "a", secs(60)).await.is_err()
-    })
-    .await;
-    eventually("the new token is used", || async {
-        acquire(&locks, "refunds", "a", secs(60)).await.ok()
-    })
-    .await;
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn tokens_and_impersonation_work_as_with_kubectl() {
+        let access = Access::new("tokens").await;
+        let token = access.token("worker").await;
+        access.write("token", format!("{token}\n"));
+        access.write("blank", "\n");
+        for (what, user) in [
+            ("a token", json!({"token": token})),
+            ("a file that ends in a newline", json!({"tokenFile": "token"})),
+            (
+                "a file beside an old token",
+                json!({"tokenFile": "token", "token": "old"}),
+            ),
+        ] {
+            access.works(what, only(&user), &[]).await;
+        }
+        for (what, user, advice) in [
+            (
+                "a wrong token",
+                json!({"token": "wrong"}),
+                "rejected this program's credentials (401)",
+            ),
+            (
+                "a missing file",
+                json!({"tokenFile": "missing"}),
+                "missing: No such file",
+            ),
+            (
+                "an empty file",
+                json!({"tokenFile": "blank"}),
+                "should have credentials, but is empty",
+            ),
+            (
+                "a password",
+                json!({"username": "me", "password": "secret"}),
+                "missing permission (403)",
+            ),
+            (
+                "an old provider",
+                json!({"auth-provider": {"name": "gcp"}}),
+                "Use a credential plugin",
+            ),
+        ] {
+            access.fails(what, only(&user), &[], advice).await;
+        }
+        let root = json!({"user": {"as": "somebody", "as-groups": ["system:masters"]}});
+        access.works("impersonation", root, &[]).await;
+        let nobody = json!({"user": {"as": "nobody"}});
+        access
+            .fails("without permissions", nobody, &[], "missing permission (403)")
+            .await;
+    }
+
+    #[tokio::test]
+    async fn a_token_file_is_read_again_when_its_token_is_replaced() {
+        let access = Access::new("token-file").await;
+        let (old, new) = (access.token("old").await, access.token("new").await);
+        let file = access.write("token", format!("{old}\n"));
+        let locks = access.locks(&json!({"tokenFile": file})).await;
+        granted(&locks, "orders", "a", secs(60)).await;
+        std::fs::write(&file, new).unwrap();
+        // Its tokens are invalid now.
+        access.kubectl(&["delete", "serviceaccount", "old"]).await;
+        eventually("the old token is refused", async || {
+            acquire(&locks, "payments", "a", secs(60)).await.is_err()
+        })
+        .await;
+        eventually("the new token is used", || async {
+            acquire(&locks, "refunds", "a", secs(60)).await.ok()
+        })
+        .await;
+    }
 }

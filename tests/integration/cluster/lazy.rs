@@ -67,18 +67,22 @@ async fn a_lock_service_can_connect_at_its_first_use() {
     }
 }
 
-#[tokio::test]
-async fn a_shutdown_gives_up_a_denied_release_also_behind_a_wrapper() {
-    let ns = Namespace::new("wrapper-denied").await;
-    let proxy = ns.proxy();
-    let unused = kube::Config::new("http://127.0.0.1:1".parse().unwrap());
-    let wrapper = Lazy(unused, OnceCell::from(ns.locks_behind(&proxy)));
-    let elector = LeaderElector::new(wrapper).ttl(Ttl::from_secs(3600).unwrap());
-    let election = elector.campaign("orders").unwrap();
-    eventually("it leads", async || election.leadership().is_some()).await;
-    let forbidden = Canned::status(StatusCode::FORBIDDEN, "Forbidden");
-    proxy.rule(Match::put(ns.path("orders")), Fault::Respond(forbidden));
-    let resigned = election.resign(Duration::from_secs(3600));
-    within("it gives up", resigned).await.unwrap();
-    assert!(ns.is_held("orders").await);
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_shutdown_gives_up_a_denied_release_also_behind_a_wrapper() {
+        let ns = Namespace::new("wrapper-denied").await;
+        let proxy = ns.proxy();
+        let unused = kube::Config::new("http://127.0.0.1:1".parse().unwrap());
+        let wrapper = Lazy(unused, OnceCell::from(ns.locks_behind(&proxy)));
+        let elector = LeaderElector::new(wrapper).ttl(Ttl::from_secs(3600).unwrap());
+        let election = elector.campaign("orders").unwrap();
+        eventually("it leads", async || election.leadership().is_some()).await;
+        let forbidden = Canned::status(StatusCode::FORBIDDEN, "Forbidden");
+        proxy.rule(Match::put(ns.path("orders")), Fault::Respond(forbidden));
+        let resigned = election.resign(Duration::from_secs(3600));
+        within("it gives up", resigned).await.unwrap();
+        assert!(ns.is_held("orders").await);
+    }
 }

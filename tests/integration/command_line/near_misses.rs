@@ -7,35 +7,6 @@ use serde_json::Value;
 use super::*;
 
 #[tokio::test]
-async fn a_stream_name_with_a_typo_gets_a_warning_and_stays_as_it_is() {
-    let place = Place::new("typos").await;
-    for (name, warns) in [
-        ("orders ", true),
-        ("\u{feff}orders", true),
-        ("'orders'", true),
-        ("orders-$(SHARD)", true),
-        ("Große orders", false),
-    ] {
-        let run = place
-            .run(&["run", name, "--", "printenv", "LEASEWARDEN_STREAM"])
-            .await;
-        assert_eq!(run.stdout, format!("{name}\n"));
-        let first = run.stderr.lines().next().unwrap();
-        assert!(
-            first.contains(&place.proxy.url()) && first.contains(place.ns.name()),
-            "{first}"
-        );
-        for printed in [run, place.run(&["who", name]).await] {
-            assert_eq!(
-                printed.stderr.contains("use another lock"),
-                warns,
-                "{name:?}: {printed:?}"
-            );
-        }
-    }
-}
-
-#[tokio::test]
 async fn the_first_line_names_the_store_and_the_second_warns_of_a_near_miss() {
     let folder = tempfile::tempdir().unwrap();
     let home = folder.path().canonicalize().unwrap();
@@ -95,5 +66,38 @@ async fn a_lock_file_under_xdg_state_home_is_refused_unless_it_is_the_usual_one(
     std::os::unix::fs::symlink(".local/state", home.join("link")).unwrap();
     for _ in 0..2 {
         run("local", "link").await.success();
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_stream_name_with_a_typo_gets_a_warning_and_stays_as_it_is() {
+        let place = Place::new("typos").await;
+        for (name, warns) in [
+            ("orders ", true),
+            ("\u{feff}orders", true),
+            ("'orders'", true),
+            ("orders-$(SHARD)", true),
+            ("Große orders", false),
+        ] {
+            let run = place
+                .run(&["run", name, "--", "printenv", "LEASEWARDEN_STREAM"])
+                .await;
+            assert_eq!(run.stdout, format!("{name}\n"));
+            let first = run.stderr.lines().next().unwrap();
+            assert!(
+                first.contains(&place.proxy.url()) && first.contains(place.ns.name()),
+                "{first}"
+            );
+            for printed in [run, place.run(&["who", name]).await] {
+                assert_eq!(
+                    printed.stderr.contains("use another lock"),
+                    warns,
+                    "{name:?}: {printed:?}"
+                );
+            }
+        }
     }
 }

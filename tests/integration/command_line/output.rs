@@ -60,51 +60,55 @@ async fn each_request_names_the_program_and_its_version() {
     assert_eq!(agents, [concat!("leasewarden/", env!("CARGO_PKG_VERSION"))]);
 }
 
-#[tokio::test]
-async fn names_that_others_wrote_are_escaped_everywhere() {
-    let place = Place::new("escapes").await;
-    let is_escaped = |text: &str| {
-        assert!(
-            text.contains("202e")
-                && !text.contains(['\u{202e}', '\u{1b}', '\u{9b}', '\r'])
-                && !text.contains("\nZ"),
-            "{text:?}"
-        );
-    };
-    // YAML would quote only the second one by itself.
-    for (name, holder) in [("a", "é\u{202e}b"), ("b", "\u{202e}\u{1b}[2J\u{9b}\r\nZ")] {
-        let spec = json!({"holderIdentity": holder, "leaseDurationSeconds": i32::MAX, "renewTime": format!("{:.6}", jiff::Timestamp::now())});
-        place.ns.create(name, json!({}), spec).await;
-        for args in [
-            &["status", name, "-owide"][..],
-            &["history", name],
-            &["who", name],
-            &["verify", name, "1"],
-            &["doctor", name],
-            &["wait", name, "--for=held"],
-            &["wait", name, "--for=free", "--timeout=0"],
-            &["run", name, "--no-wait", "--", "true"],
-        ] {
-            let printed = place.run(args).await;
-            is_escaped(&(printed.stdout + &printed.stderr));
-        }
-        for format in ["-ojson", "-oyaml"] {
-            let text = place.run(&["status", name, format]).await.stdout;
-            is_escaped(&text);
-            let object: Value = serde_saphyr::from_str(&text).unwrap();
-            assert_eq!(object["status"]["holderIdentity"], holder);
-        }
-        for format in ["--log-format=text", "--log-format=json"] {
-            let standby = place.start(&["run", name, format, "--", "true"]);
-            let line = eventually("it logs the holder", async || {
-                let log = standby.stderr();
-                let mut lines = log.split_inclusive('\n');
-                lines
-                    .find(|line| line.contains(['é', 'J']) && line.ends_with('\n'))
-                    .map(str::to_owned)
-            })
-            .await;
-            is_escaped(&line);
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn names_that_others_wrote_are_escaped_everywhere() {
+        let place = Place::new("escapes").await;
+        let is_escaped = |text: &str| {
+            assert!(
+                text.contains("202e")
+                    && !text.contains(['\u{202e}', '\u{1b}', '\u{9b}', '\r'])
+                    && !text.contains("\nZ"),
+                "{text:?}"
+            );
+        };
+        // YAML would quote only the second one by itself.
+        for (name, holder) in [("a", "é\u{202e}b"), ("b", "\u{202e}\u{1b}[2J\u{9b}\r\nZ")] {
+            let spec = json!({"holderIdentity": holder, "leaseDurationSeconds": i32::MAX, "renewTime": format!("{:.6}", jiff::Timestamp::now())});
+            place.ns.create(name, json!({}), spec).await;
+            for args in [
+                &["status", name, "-owide"][..],
+                &["history", name],
+                &["who", name],
+                &["verify", name, "1"],
+                &["doctor", name],
+                &["wait", name, "--for=held"],
+                &["wait", name, "--for=free", "--timeout=0"],
+                &["run", name, "--no-wait", "--", "true"],
+            ] {
+                let printed = place.run(args).await;
+                is_escaped(&(printed.stdout + &printed.stderr));
+            }
+            for format in ["-ojson", "-oyaml"] {
+                let text = place.run(&["status", name, format]).await.stdout;
+                is_escaped(&text);
+                let object: Value = serde_saphyr::from_str(&text).unwrap();
+                assert_eq!(object["status"]["holderIdentity"], holder);
+            }
+            for format in ["--log-format=text", "--log-format=json"] {
+                let standby = place.start(&["run", name, format, "--", "true"]);
+                let line = eventually("it logs the holder", async || {
+                    let log = standby.stderr();
+                    let mut lines = log.split_inclusive('\n');
+                    lines
+                        .find(|line| line.contains(['é', 'J']) && line.ends_with('\n'))
+                        .map(str::to_owned)
+                })
+                .await;
+                is_escaped(&line);
+            }
         }
     }
 }

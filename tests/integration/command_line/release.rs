@@ -40,34 +40,6 @@ async fn the_lock_of_a_silent_leader_is_freed_and_the_next_token_is_higher() {
     );
 }
 
-/// kubert renews a Lease of 30 s after 29 s, so its healthy leader would pass the check.
-#[tokio::test]
-async fn the_leader_of_another_tool_needs_force_until_its_lock_has_expired() {
-    let place = Place::new("release-foreign").await;
-    let now = format!("{:.6}", jiff::Timestamp::now());
-    let spec = json!({
-        "holderIdentity": "kubert", "leaseDurationSeconds": 3600, "leaseTransitions": 7, "acquireTime": now, "renewTime": now,
-    });
-    place.ns.create("orders", json!({}), spec.clone()).await;
-    // This Lease has our labels and annotations, because we have led before.
-    granted(&place.ns.locks(), "shared", "ours", secs(3600)).await;
-    place.ns.patch("shared", json!({"spec": spec})).await;
-    for stream in ["orders", "shared"] {
-        let printed = place.run(&["release", stream, "--yes"]).await;
-        printed.assert(1, "kubert belongs to another tool");
-        assert_eq!(place.ns.lease(stream).await["spec"]["holderIdentity"], "kubert");
-    }
-    let forced = place.run(&["release", "shared", "--yes", "--force"]).await;
-    forced.assert(0, "released the lock of kubert");
-
-    place
-        .ns
-        .patch("orders", json!({"spec": {"leaseDurationSeconds": 1}}))
-        .await;
-    place.run(&["wait", "orders", "--for=free"]).await.success();
-    place.run(&RELEASE).await.assert(0, "released the lock of kubert");
-}
-
 #[tokio::test]
 async fn a_leader_that_renews_keeps_its_lock() {
     let place = Place::new("release-alive").await;
@@ -116,4 +88,36 @@ async fn without_a_terminal_the_option_yes_is_required() {
     assert_eq!(printed.code(), Some(1));
     assert!(printed.stderr.contains("add --yes"), "{printed:?}");
     assert!(!place.ns.is_free("orders").await);
+}
+
+mod long {
+    use super::*;
+
+    /// kubert renews a Lease of 30 s after 29 s, so its healthy leader would pass the check.
+    #[tokio::test]
+    async fn the_leader_of_another_tool_needs_force_until_its_lock_has_expired() {
+        let place = Place::new("release-foreign").await;
+        let now = format!("{:.6}", jiff::Timestamp::now());
+        let spec = json!({
+            "holderIdentity": "kubert", "leaseDurationSeconds": 3600, "leaseTransitions": 7, "acquireTime": now, "renewTime": now,
+        });
+        place.ns.create("orders", json!({}), spec.clone()).await;
+        // This Lease has our labels and annotations, because we have led before.
+        granted(&place.ns.locks(), "shared", "ours", secs(3600)).await;
+        place.ns.patch("shared", json!({"spec": spec})).await;
+        for stream in ["orders", "shared"] {
+            let printed = place.run(&["release", stream, "--yes"]).await;
+            printed.assert(1, "kubert belongs to another tool");
+            assert_eq!(place.ns.lease(stream).await["spec"]["holderIdentity"], "kubert");
+        }
+        let forced = place.run(&["release", "shared", "--yes", "--force"]).await;
+        forced.assert(0, "released the lock of kubert");
+
+        place
+            .ns
+            .patch("orders", json!({"spec": {"leaseDurationSeconds": 1}}))
+            .await;
+        place.run(&["wait", "orders", "--for=free"]).await.success();
+        place.run(&RELEASE).await.assert(0, "released the lock of kubert");
+    }
 }

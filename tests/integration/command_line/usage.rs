@@ -97,60 +97,6 @@ async fn an_unknown_option_is_named_and_never_offered_as_a_value() {
 }
 
 #[tokio::test]
-async fn a_store_that_cannot_work_is_wrong_usage_in_each_command() {
-    for (line, code) in COMMANDS {
-        for (store, says) in [
-            ("", "is empty. Name the store"),
-            (":6379", "--store must be"),
-            ("kubernetes:prod", "Choose the cluster with --context"),
-            ("local:", "names no file"),
-            ("sqlite:x", "local:FILE for a SQLite file"),
-            ("postgres://me:hunter2@db/shop", "--store must be"),
-            ("redis:hunter2", "redis://HOST:PORT"),
-            ("mongodb:/me:hunter2@db", "mongodb://"),
-            ("@missing", "After the @"),
-            ("@/dev/null", "the file is empty. Write the URL into it"),
-            ("local:missing/locks.db", "there is no folder"),
-            ("local:.", "is a folder"),
-        ] {
-            refuses(&mut command(line, &format!("--store={store}")), code, says).await;
-        }
-        refuses(
-            command(line, "").env("LEASEWARDEN_STORE", "etcd"),
-            code,
-            "LEASEWARDEN_STORE",
-        )
-        .await;
-    }
-}
-
-#[tokio::test]
-async fn a_cluster_that_cannot_work_is_wrong_usage_in_each_command() {
-    for (line, code) in COMMANDS {
-        for (options, says) in [
-            ("--kubeconfig=", "a value is required"),
-            ("--context=", "leave the option out"),
-            ("--namespace=", "leave the option out"),
-            ("--name-prefix=", "leave the option out"),
-            ("--kubeconfig=missing", "missing"),
-            ("--context=missing", "has no context \"missing\""),
-            ("--namespace=No/Name", "cannot be a namespace"),
-            ("--name-prefix=No/Name", "is not a DNS label"),
-            ("--store=local --namespace=shop", "only for kubernetes"),
-            ("--store=local --name-prefix=shop", "only for kubernetes"),
-            ("--store=local --exact-name", "only for kubernetes"),
-            ("--name-prefix=shop --exact-name", "cannot be combined"),
-        ] {
-            refuses(&mut command(line, options), code, says).await;
-        }
-        if line.contains("orders") {
-            let mut command = command(&line.replace("orders", "Orders"), "--exact-name");
-            refuses(&mut command, code, "cannot be the name of a Lease").await;
-        }
-    }
-}
-
-#[tokio::test]
 async fn options_of_single_commands_are_wrong_usage_too() {
     for (line, code, says) in [
         (
@@ -240,4 +186,62 @@ async fn the_help_begins_with_an_example_that_works_and_groups_the_commands() {
             .env_remove("XDG_STATE_HOME"),
     );
     run.logs("this process leads").await;
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_store_that_cannot_work_is_wrong_usage_in_each_command() {
+        for (line, code) in COMMANDS {
+            for (store, says) in [
+                ("", "is empty. Name the store"),
+                (":6379", "--store must be"),
+                ("kubernetes:prod", "Choose the cluster with --context"),
+                ("local:", "names no file"),
+                ("sqlite:x", "local:FILE for a SQLite file"),
+                ("postgres://me:hunter2@db/shop", "--store must be"),
+                ("redis:hunter2", "redis://HOST:PORT"),
+                ("mongodb:/me:hunter2@db", "mongodb://"),
+                ("@missing", "After the @"),
+                ("@/dev/null", "the file is empty. Write the URL into it"),
+                ("local:missing/locks.db", "there is no folder"),
+                ("local:.", "is a folder"),
+            ] {
+                refuses(&mut command(line, &format!("--store={store}")), code, says).await;
+            }
+            refuses(
+                command(line, "").env("LEASEWARDEN_STORE", "etcd"),
+                code,
+                "LEASEWARDEN_STORE",
+            )
+            .await;
+        }
+    }
+
+    #[tokio::test]
+    async fn a_cluster_that_cannot_work_is_wrong_usage_in_each_command() {
+        for (line, code) in COMMANDS {
+            for (options, says) in [
+                ("--kubeconfig=", "a value is required"),
+                ("--context=", "leave the option out"),
+                ("--namespace=", "leave the option out"),
+                ("--name-prefix=", "leave the option out"),
+                ("--kubeconfig=missing", "missing"),
+                ("--context=missing", "has no context \"missing\""),
+                ("--namespace=No/Name", "cannot be a namespace"),
+                ("--name-prefix=No/Name", "is not a DNS label"),
+                ("--store=local --namespace=shop", "only for kubernetes"),
+                ("--store=local --name-prefix=shop", "only for kubernetes"),
+                ("--store=local --exact-name", "only for kubernetes"),
+                ("--name-prefix=shop --exact-name", "cannot be combined"),
+            ] {
+                refuses(&mut command(line, options), code, says).await;
+            }
+            if line.contains("orders") {
+                let mut command = command(&line.replace("orders", "Orders"), "--exact-name");
+                refuses(&mut command, code, "cannot be the name of a Lease").await;
+            }
+        }
+    }
 }

@@ -74,40 +74,44 @@ async fn a_standby_with_a_delayed_watch_skips_objects_that_are_gone_or_have_lost
     assert_eq!(count(&standby, "could not reconcile"), 0);
 }
 
-#[tokio::test]
-async fn a_delayed_write_is_refused_once_the_successor_has_written_the_object() {
-    let mut ns = Namespace::new("delayed-write").await;
-    create(&ns, "written").await;
-    create(&ns, "unwritten").await;
-    let first_proxy = next_proxy(&mut ns);
-    let delayed = first_proxy.rule(writes(), Fault::Hold);
-    let first = replica(&ns);
-    delayed.wait_fired(2, LIMIT).await.unwrap();
-    freeze(&first).await;
+mod long {
+    use super::*;
 
-    let second_proxy = next_proxy(&mut ns);
-    second_proxy.rule(writes().path("/unwritten"), Fault::Hold);
-    let second = replica(&ns);
-    eventually("the successor's mark", async || {
-        is_marked_by(&ns, "written", &second).await
-    })
-    .await;
-    delayed.release();
+    #[tokio::test]
+    async fn a_delayed_write_is_refused_once_the_successor_has_written_the_object() {
+        let mut ns = Namespace::new("delayed-write").await;
+        create(&ns, "written").await;
+        create(&ns, "unwritten").await;
+        let first_proxy = next_proxy(&mut ns);
+        let delayed = first_proxy.rule(writes(), Fault::Hold);
+        let first = replica(&ns);
+        delayed.wait_fired(2, LIMIT).await.unwrap();
+        freeze(&first).await;
 
-    let answer = async |path: &str| {
-        eventually(("the answer for", path), async || {
-            let mut seen = first_proxy.seen().into_iter();
-            seen.find(|seen| is_write(seen) && seen.path.contains(path))?
-                .status()
+        let second_proxy = next_proxy(&mut ns);
+        second_proxy.rule(writes().path("/unwritten"), Fault::Hold);
+        let second = replica(&ns);
+        eventually("the successor's mark", async || {
+            is_marked_by(&ns, "written", &second).await
         })
-        .await
-    };
-    assert_eq!(answer("/configmaps/written").await, StatusCode::CONFLICT);
-    assert!(is_marked_by(&ns, "written", &second).await);
+        .await;
+        delayed.release();
 
-    // The pages name these two limits: an effect without its mark is repeated, and only the successor's write fences an object.
-    assert_eq!(count(&first, OPENED), 2);
-    prints(&second, OPENED, 2).await;
-    assert_eq!(answer("/configmaps/unwritten").await, StatusCode::OK);
-    assert!(is_marked_by(&ns, "unwritten", &first).await);
+        let answer = async |path: &str| {
+            eventually(("the answer for", path), async || {
+                let mut seen = first_proxy.seen().into_iter();
+                seen.find(|seen| is_write(seen) && seen.path.contains(path))?
+                    .status()
+            })
+            .await
+        };
+        assert_eq!(answer("/configmaps/written").await, StatusCode::CONFLICT);
+        assert!(is_marked_by(&ns, "written", &second).await);
+
+        // The pages name these two limits: an effect without its mark is repeated, and only the successor's write fences an object.
+        assert_eq!(count(&first, OPENED), 2);
+        prints(&second, OPENED, 2).await;
+        assert_eq!(answer("/configmaps/unwritten").await, StatusCode::OK);
+        assert!(is_marked_by(&ns, "unwritten", &first).await);
+    }
 }

@@ -63,39 +63,6 @@ impl Stage {
 }
 
 #[tokio::test]
-async fn each_way_to_apply_or_change_a_spec_adopts_the_object() {
-    let mut stage = Stage::empty("adoption").await;
-    stage.start(&SERVES);
-    for (stream, line) in [
-        ("client", "apply --validate=false -f FILE"),
-        ("server", "apply --validate=false --server-side -f FILE"),
-        // As Flux and Argo CD do.
-        (
-            "forced",
-            "apply --validate=false --server-side --force-conflicts --field-manager=kustomize-controller -f FILE",
-        ),
-        (
-            "patched",
-            r#"patch csl patched --type=merge --patch={"spec":{"statusPolicy":"Full"}}"#,
-        ),
-        ("unlabelled", "label csl unlabelled leasewarden.dev/discovered-"),
-    ] {
-        let uid = stage.discovered(stream).await;
-        stage.with_recipe(stream, line).await;
-        let object = stage.is_declared(stream, stream).await;
-        assert_eq!(object.uid(), uid, "{stream}");
-        assert_eq!(object.status.unwrap().history.len(), 1, "{stream}");
-        let labels = format!(
-            "namespace={:?},name={stream:?},stream={stream:?}",
-            stage.ns.name()
-        );
-        let alerting = format!("leasewarden_stream_state{{{labels},state=\"NoLeader\"}}");
-        let operator = stage.operator();
-        eventually(&alerting, || operator.metric(&alerting)).await;
-    }
-}
-
-#[tokio::test]
 async fn metadata_that_a_controller_adds_does_not_adopt_the_object() {
     let stage = Stage::new("no-adoption").await;
     stage.discovered("orders").await;
@@ -112,29 +79,6 @@ async fn metadata_that_a_controller_adds_does_not_adopt_the_object() {
         .await
         .unwrap();
     stage.object_goes("orders").await;
-}
-
-#[tokio::test]
-async fn without_the_permission_to_patch_the_stream_is_declared_and_the_log_names_the_permission() {
-    let mut stage = Stage::empty("adoption-forbidden").await;
-    let user = format!("operator-of-{}", stage.ns.name());
-    grant(&stage, Some(("patch", "changestreamleaders")), &user).await;
-    let (_folder, kubeconfig) = kubeconfig_of(stage.control_plane, &user);
-    let args = [&["--namespace", stage.ns.name()][..], &SERVES].concat();
-    stage.operator = Some(Program::operator(&kubeconfig, &args));
-    stage.discovered("orders").await;
-    stage
-        .with_recipe("orders", "apply --validate=false --server-side -f FILE")
-        .await;
-    stage.stop("orders").await;
-    stage.says("orders", WORKING, "NoLeader").await;
-    let operator = stage.operator();
-    operator
-        .says("missing permission (403): patch changestreamleaders")
-        .await;
-    eventually("it is ready", async || operator.get("/readyz").await.0 == 200).await;
-    grant(&stage, None, &user).await;
-    stage.operator().says("no longer deleted with its Lease").await;
 }
 
 mod long {
@@ -189,5 +133,61 @@ mod long {
                 upgrade("").await;
             }
         }
+    }
+
+    #[tokio::test]
+    async fn each_way_to_apply_or_change_a_spec_adopts_the_object() {
+        let mut stage = Stage::empty("adoption").await;
+        stage.start(&SERVES);
+        for (stream, line) in [
+            ("client", "apply --validate=false -f FILE"),
+            ("server", "apply --validate=false --server-side -f FILE"),
+            // As Flux and Argo CD do.
+            (
+                "forced",
+                "apply --validate=false --server-side --force-conflicts --field-manager=kustomize-controller -f FILE",
+            ),
+            (
+                "patched",
+                r#"patch csl patched --type=merge --patch={"spec":{"statusPolicy":"Full"}}"#,
+            ),
+            ("unlabelled", "label csl unlabelled leasewarden.dev/discovered-"),
+        ] {
+            let uid = stage.discovered(stream).await;
+            stage.with_recipe(stream, line).await;
+            let object = stage.is_declared(stream, stream).await;
+            assert_eq!(object.uid(), uid, "{stream}");
+            assert_eq!(object.status.unwrap().history.len(), 1, "{stream}");
+            let labels = format!(
+                "namespace={:?},name={stream:?},stream={stream:?}",
+                stage.ns.name()
+            );
+            let alerting = format!("leasewarden_stream_state{{{labels},state=\"NoLeader\"}}");
+            let operator = stage.operator();
+            eventually(&alerting, || operator.metric(&alerting)).await;
+        }
+    }
+
+    #[tokio::test]
+    async fn without_the_permission_to_patch_the_stream_is_declared_and_the_log_names_the_permission() {
+        let mut stage = Stage::empty("adoption-forbidden").await;
+        let user = format!("operator-of-{}", stage.ns.name());
+        grant(&stage, Some(("patch", "changestreamleaders")), &user).await;
+        let (_folder, kubeconfig) = kubeconfig_of(stage.control_plane, &user);
+        let args = [&["--namespace", stage.ns.name()][..], &SERVES].concat();
+        stage.operator = Some(Program::operator(&kubeconfig, &args));
+        stage.discovered("orders").await;
+        stage
+            .with_recipe("orders", "apply --validate=false --server-side -f FILE")
+            .await;
+        stage.stop("orders").await;
+        stage.says("orders", WORKING, "NoLeader").await;
+        let operator = stage.operator();
+        operator
+            .says("missing permission (403): patch changestreamleaders")
+            .await;
+        eventually("it is ready", async || operator.get("/readyz").await.0 == 200).await;
+        grant(&stage, None, &user).await;
+        stage.operator().says("no longer deleted with its Lease").await;
     }
 }

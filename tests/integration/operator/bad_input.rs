@@ -69,91 +69,95 @@ async fn a_holder_that_would_control_the_terminal_is_escaped_and_stays_one_leade
     assert_eq!(history, [(escaped, Ended::TakenOver), ("a", Ended::TakenOver)]);
 }
 
-#[tokio::test]
-async fn an_object_that_is_edited_and_deleted_all_the_time_has_the_right_status_in_the_end() {
-    let mut stage = Stage::empty("edited").await;
-    let proxy = stage.ns.proxy();
-    stage.start_behind(&proxy, &[]);
-    let (a, b) = (stage.instance("a"), stage.instance("b"));
-    a.acquire("orders", TTL).await;
-    stage.holder_is("orders", Some("a")).await;
-    proxy.forget_seen();
-    let objects = stage.objects();
-    let params = PatchParams::default();
-    for round in 0..6 {
-        let lie = json!({"status": {
-            "holderIdentity": "liar", "leaseResourceVersion": "99999999999", "leaseUid": "no-such",
-            "conditions": [], "expirationTime": "2030-01-01T00:00:00Z",
-        }});
-        // End with a false status, so that the operator must correct it.
-        match (round + 1) % 3 {
-            0 => drop(objects.patch_status("orders", &params, &Patch::Merge(&lie)).await),
-            1 => {
-                let label = json!({"metadata": {"labels": {"round": round.to_string()}}});
-                let _ = objects.patch("orders", &params, &Patch::Merge(&label)).await;
-                // The uid is right, but this version of the Lease never existed.
-                let uid = stage.leases().get("orders").await.unwrap().metadata.uid;
-                let newer = json!({"status": {"leaseResourceVersion": "99999999999", "leaseUid": uid}});
-                let _ = objects
-                    .patch_status("orders", &params, &Patch::Merge(&newer))
-                    .await;
-            }
-            _ => drop(objects.delete("orders", &DeleteParams::default()).await),
-        }
-        tokio::time::sleep(Duration::from_secs(1)).await;
-    }
-    stage.holder_is("orders", Some("a")).await;
-    a.release("orders").await;
-    b.acquire("orders", TTL).await;
-    stage.holder_is("orders", Some("b")).await;
-    let writes = proxy.count(|seen| seen.method != "GET");
-    assert!(writes <= 40, "{writes} writes for six edits and two transitions");
-}
+mod long {
+    use super::*;
 
-#[tokio::test]
-async fn a_slow_api_server_makes_statuses_late_but_not_wrong() {
-    let mut stage = Stage::empty("slow").await;
-    let proxy = stage.ns.proxy();
-    let slow = proxy.rule(Match::any(), Fault::Delay(Duration::from_secs(2)));
-    stage.start_behind(&proxy, &[]);
-    let (a, b) = (stage.instance("a"), stage.instance("b"));
-    a.acquire("orders", TTL).await;
-    let status = stage.holder_is("orders", Some("a")).await;
-    assert_eq!(condition(&status, READY), is("True", "UpToDate"));
-    a.release("orders").await;
-    b.acquire("orders", TTL).await;
-    let status = stage.holder_is("orders", Some("b")).await;
-    assert_eq!(status.history[0].ended, Ended::Released);
-    assert!(slow.fired() > 0);
-}
-
-#[tokio::test]
-async fn after_a_compaction_a_watch_begins_with_a_list() {
-    for gone in [
-        // Usually, the API server reports this as an event of the watch.
-        Canned::plain(
-            StatusCode::OK,
-            &json!({"type": "ERROR", "object": {
-                "kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Failure",
-                "message": "too old resource version", "reason": "Expired", "code": 410,
-            }})
-            .to_string(),
-        ),
-        // It may also answer the request with this error.
-        Canned::status(StatusCode::GONE, "Expired"),
-    ] {
-        let mut stage = Stage::empty("compacted").await;
+    #[tokio::test]
+    async fn an_object_that_is_edited_and_deleted_all_the_time_has_the_right_status_in_the_end() {
+        let mut stage = Stage::empty("edited").await;
         let proxy = stage.ns.proxy();
         stage.start_behind(&proxy, &[]);
         let (a, b) = (stage.instance("a"), stage.instance("b"));
         a.acquire("orders", TTL).await;
         stage.holder_is("orders", Some("a")).await;
-        let rule = proxy.rule(Match::watch("/leases").times(1), Fault::Respond(gone));
-        proxy.cut_connections();
+        proxy.forget_seen();
+        let objects = stage.objects();
+        let params = PatchParams::default();
+        for round in 0..6 {
+            let lie = json!({"status": {
+                "holderIdentity": "liar", "leaseResourceVersion": "99999999999", "leaseUid": "no-such",
+                "conditions": [], "expirationTime": "2030-01-01T00:00:00Z",
+            }});
+            // End with a false status, so that the operator must correct it.
+            match (round + 1) % 3 {
+                0 => drop(objects.patch_status("orders", &params, &Patch::Merge(&lie)).await),
+                1 => {
+                    let label = json!({"metadata": {"labels": {"round": round.to_string()}}});
+                    let _ = objects.patch("orders", &params, &Patch::Merge(&label)).await;
+                    // The uid is right, but this version of the Lease never existed.
+                    let uid = stage.leases().get("orders").await.unwrap().metadata.uid;
+                    let newer = json!({"status": {"leaseResourceVersion": "99999999999", "leaseUid": uid}});
+                    let _ = objects
+                        .patch_status("orders", &params, &Patch::Merge(&newer))
+                        .await;
+                }
+                _ => drop(objects.delete("orders", &DeleteParams::default()).await),
+            }
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+        stage.holder_is("orders", Some("a")).await;
         a.release("orders").await;
         b.acquire("orders", TTL).await;
-        rule.wait_fired(1, LIMIT).await.unwrap();
-        let status = stage.holder_is("orders", Some("b")).await;
+        stage.holder_is("orders", Some("b")).await;
+        let writes = proxy.count(|seen| seen.method != "GET");
+        assert!(writes <= 40, "{writes} writes for six edits and two transitions");
+    }
+
+    #[tokio::test]
+    async fn a_slow_api_server_makes_statuses_late_but_not_wrong() {
+        let mut stage = Stage::empty("slow").await;
+        let proxy = stage.ns.proxy();
+        let slow = proxy.rule(Match::any(), Fault::Delay(Duration::from_secs(2)));
+        stage.start_behind(&proxy, &[]);
+        let (a, b) = (stage.instance("a"), stage.instance("b"));
+        a.acquire("orders", TTL).await;
+        let status = stage.holder_is("orders", Some("a")).await;
         assert_eq!(condition(&status, READY), is("True", "UpToDate"));
+        a.release("orders").await;
+        b.acquire("orders", TTL).await;
+        let status = stage.holder_is("orders", Some("b")).await;
+        assert_eq!(status.history[0].ended, Ended::Released);
+        assert!(slow.fired() > 0);
+    }
+
+    #[tokio::test]
+    async fn after_a_compaction_a_watch_begins_with_a_list() {
+        for gone in [
+            // Usually, the API server reports this as an event of the watch.
+            Canned::plain(
+                StatusCode::OK,
+                &json!({"type": "ERROR", "object": {
+                    "kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Failure",
+                    "message": "too old resource version", "reason": "Expired", "code": 410,
+                }})
+                .to_string(),
+            ),
+            // It may also answer the request with this error.
+            Canned::status(StatusCode::GONE, "Expired"),
+        ] {
+            let mut stage = Stage::empty("compacted").await;
+            let proxy = stage.ns.proxy();
+            stage.start_behind(&proxy, &[]);
+            let (a, b) = (stage.instance("a"), stage.instance("b"));
+            a.acquire("orders", TTL).await;
+            stage.holder_is("orders", Some("a")).await;
+            let rule = proxy.rule(Match::watch("/leases").times(1), Fault::Respond(gone));
+            proxy.cut_connections();
+            a.release("orders").await;
+            b.acquire("orders", TTL).await;
+            rule.wait_fired(1, LIMIT).await.unwrap();
+            let status = stage.holder_is("orders", Some("b")).await;
+            assert_eq!(condition(&status, READY), is("True", "UpToDate"));
+        }
     }
 }

@@ -64,34 +64,6 @@ async fn without_permission_to_watch_it_is_not_ready_and_names_the_permission() 
 }
 
 #[tokio::test]
-async fn an_operator_that_cannot_see_renewals_reports_no_expiry() {
-    let (mut stage, proxy) = Stage::behind_a_proxy("nothing-read").await;
-    let (a, ttl) = (stage.instance("a"), Duration::from_secs(STEADY_TTL));
-    a.acquire("orders", TTL).await;
-    stage.holder_is("orders", Some("a")).await;
-    let renewing = Task(tokio::spawn(async move {
-        while a.still_leads("orders", ttl).await {
-            tokio::time::sleep(ttl / 10).await;
-        }
-    }));
-    stage
-        .status("orders", |s| {
-            s.lease_duration_seconds == STEADY_TTL.try_into().ok()
-        })
-        .await;
-    let all = proxy.rule(Match::get("/leases"), forbidden());
-    proxy.cut_connections();
-    // It reads a Lease before it calls it expired.
-    let says = "missing permission (403): get leases.coordination.k8s.io";
-    stage.operator().says(says).await;
-    all.remove();
-    stage.operator().is_unready(None).await;
-    let status = stage.holder_is("orders", Some("a")).await;
-    assert!(status.history.is_empty(), "{status:#?}");
-    drop(renewing);
-}
-
-#[tokio::test]
 async fn a_watch_that_hangs_delays_nothing_else() {
     let (stage, proxy) = Stage::behind_a_proxy("watch-hangs").await;
     let a = stage.instance("a");
@@ -143,5 +115,33 @@ mod long {
         let status = stage.holder_is("orders", None).await;
         assert_eq!(condition(&status, HELD), is("False", "LeaseReleased"));
         assert_eq!(status.history[0].ended, Ended::Released);
+    }
+
+    #[tokio::test]
+    async fn an_operator_that_cannot_see_renewals_reports_no_expiry() {
+        let (mut stage, proxy) = Stage::behind_a_proxy("nothing-read").await;
+        let (a, ttl) = (stage.instance("a"), Duration::from_secs(STEADY_TTL));
+        a.acquire("orders", TTL).await;
+        stage.holder_is("orders", Some("a")).await;
+        let renewing = Task(tokio::spawn(async move {
+            while a.still_leads("orders", ttl).await {
+                tokio::time::sleep(ttl / 10).await;
+            }
+        }));
+        stage
+            .status("orders", |s| {
+                s.lease_duration_seconds == STEADY_TTL.try_into().ok()
+            })
+            .await;
+        let all = proxy.rule(Match::get("/leases"), forbidden());
+        proxy.cut_connections();
+        // It reads a Lease before it calls it expired.
+        let says = "missing permission (403): get leases.coordination.k8s.io";
+        stage.operator().says(says).await;
+        all.remove();
+        stage.operator().is_unready(None).await;
+        let status = stage.holder_is("orders", Some("a")).await;
+        assert!(status.history.is_empty(), "{status:#?}");
+        drop(renewing);
     }
 }

@@ -171,43 +171,6 @@ async fn only_an_orderly_exit_in_a_deleted_pod_is_a_stop() {
 }
 
 #[tokio::test]
-async fn without_proof_for_the_present_holder_nothing_is_released() {
-    let (mut stage, other) = (Stage::empty("no-proof").await, Stage::empty("no-proof").await);
-    stage.lead_in("restarted", 1).await;
-    stage.lead_in("restarted", 2).await;
-    stage.lead_in("unmarked", 1).await;
-    stage.instance("a").acquire("unmarked", TTL).await;
-    // client-go keeps our annotations when it takes over.
-    stage.lead_in("client-go", 1).await;
-    stage
-        .patch_lease(
-            "client-go",
-            json!({"spec": {"holderIdentity": "go", "leaseTransitions": 2}}),
-        )
-        .await;
-    stage.ended_pod("worker", &mark(1)).await;
-    stage
-        .ended_pod("knows-the-hash", &format!("leasewarden-ended:{}", hash(2)))
-        .await;
-    stage.ended_pod("unselected", &mark(2)).await;
-    other.ended_pod("elsewhere", &mark(2)).await;
-    let selector = "--crash-takeover-pod-selector=app!=unselected";
-    stage.start(&[
-        &stage.crash_option(),
-        "-n",
-        other.ns.name(),
-        &other.crash_option(),
-        selector,
-    ]);
-    other.stay_held(&[]).await;
-    stage.stay_held(&["restarted", "unmarked", "client-go"]).await;
-
-    // A write of the dead holder arrives after its Pod's status.
-    stage.lead_in("late", 1).await;
-    stage.says("late", HELD, "LeaderCrashed").await;
-}
-
-#[tokio::test]
 async fn after_a_conflict_the_hash_is_compared_again() {
     let mut stage = Stage::empty("crash-conflict").await;
     let proxy = stage.ns.proxy();
@@ -253,85 +216,127 @@ async fn a_crash_is_found_after_the_watch_has_expired() {
 }
 
 #[tokio::test]
-async fn doctor_names_what_is_missing_until_all_is_there() {
-    let mut stage = Stage::empty("crash-doctor").await;
-    let user = format!("operator-of-{}", stage.ns.name());
-    grant(&stage, None, &user).await;
-    let (_folder, kubeconfig) = kubeconfig_of(stage.control_plane, &user);
-    let doctor = async |stage: &Stage, stream, text| {
-        eventually(text, async || stage.cli(&["doctor", stream]).await.contains(text)).await;
-    };
-    stage.lead_in("orders", 1).await;
-    stage.instance("a").acquire("plain", TTL).await;
-    doctor(
-        &stage,
-        "orders",
-        "TTL. No ChangeStreamLeader shows that an operator offers it",
-    )
-    .await;
-
-    stage.operator = Some(Program::operator(
-        &kubeconfig,
-        &["-n", stage.ns.name(), &stage.crash_option()],
-    ));
-    stage.says("orders", CRASH_TAKEOVER, "RequestRefused").await;
-    doctor(
-        &stage,
-        "orders",
-        "missing permission (403): list pods in namespace",
-    )
-    .await;
-    let pods = json!({"apiGroups": [""], "resources": ["pods"], "verbs": ["list", "watch"]});
-    bind(&stage, "pods", vec![pods], &user).await;
-    stage.says("orders", CRASH_TAKEOVER, "InEffect").await;
-    doctor(&stage, "orders", "ok    crash takeover is in effect for orders").await;
-    doctor(&stage, "plain", "TTL. The leader has not asked for it").await;
-
-    stage.ended_pod("worker", &mark(1)).await;
-    stage
-        .operator()
-        .says("missing permission (403): update leases")
-        .await;
-    let leases = json!({"apiGroups": ["coordination.k8s.io"], "resources": ["leases"], "verbs": ["update"]});
-    bind(&stage, "leases", vec![leases], &user).await;
-    stage.says("orders", HELD, "LeaderCrashed").await;
-}
-
-#[tokio::test]
-async fn doctor_names_the_selector_while_the_leaders_pod_does_not_match_it() {
-    let mut stage = Stage::empty("crash-selector").await;
-    stage.lead_in("orders", 1).await;
-    stage.ended_pod("a", "an earlier container").await;
-    stage.start(&[&stage.crash_option(), "--crash-takeover-pod-selector=app=orders"]);
-    let missing =
-        "TTL. No Pod named a in this namespace matches app=orders. Give the leader's Pod these labels";
-    for (label, reason, text) in [
-        ("a", "PodNotFound", missing),
-        (
-            "orders",
-            "InEffect",
-            "ok    crash takeover is in effect for orders",
-        ),
-        ("other", "PodNotFound", missing),
-    ] {
-        let labels = Patch::Merge(json!({"metadata": {"labels": {"app": label}}}));
-        stage
-            .ns
-            .api::<Pod>()
-            .patch("a", &PatchParams::default(), &labels)
-            .await
-            .unwrap();
-        stage.says("orders", CRASH_TAKEOVER, reason).await;
-        let said = stage.cli(&["doctor", "orders"]).await;
-        assert!(said.contains(text), "{said}");
-    }
-}
-
-#[tokio::test]
 async fn settings_that_cannot_work_are_reported() {
     let mut stage = Stage::empty("crash-settings").await;
     stage.start(&["--crash-takeover-namespace=unwatched"]);
     assert_eq!(stage.operator().ends().await.code(), Some(2));
     stage.start(&[&stage.crash_option(), "--crash-takeover-pod-selector=app: orders"]);
     stage.operator().says("invalid request (400): list pods").await;
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn without_proof_for_the_present_holder_nothing_is_released() {
+        let (mut stage, other) = (Stage::empty("no-proof").await, Stage::empty("no-proof").await);
+        stage.lead_in("restarted", 1).await;
+        stage.lead_in("restarted", 2).await;
+        stage.lead_in("unmarked", 1).await;
+        stage.instance("a").acquire("unmarked", TTL).await;
+        // client-go keeps our annotations when it takes over.
+        stage.lead_in("client-go", 1).await;
+        stage
+            .patch_lease(
+                "client-go",
+                json!({"spec": {"holderIdentity": "go", "leaseTransitions": 2}}),
+            )
+            .await;
+        stage.ended_pod("worker", &mark(1)).await;
+        stage
+            .ended_pod("knows-the-hash", &format!("leasewarden-ended:{}", hash(2)))
+            .await;
+        stage.ended_pod("unselected", &mark(2)).await;
+        other.ended_pod("elsewhere", &mark(2)).await;
+        let selector = "--crash-takeover-pod-selector=app!=unselected";
+        stage.start(&[
+            &stage.crash_option(),
+            "-n",
+            other.ns.name(),
+            &other.crash_option(),
+            selector,
+        ]);
+        other.stay_held(&[]).await;
+        stage.stay_held(&["restarted", "unmarked", "client-go"]).await;
+
+        // A write of the dead holder arrives after its Pod's status.
+        stage.lead_in("late", 1).await;
+        stage.says("late", HELD, "LeaderCrashed").await;
+    }
+
+    #[tokio::test]
+    async fn doctor_names_what_is_missing_until_all_is_there() {
+        let mut stage = Stage::empty("crash-doctor").await;
+        let user = format!("operator-of-{}", stage.ns.name());
+        grant(&stage, None, &user).await;
+        let (_folder, kubeconfig) = kubeconfig_of(stage.control_plane, &user);
+        let doctor = async |stage: &Stage, stream, text| {
+            eventually(text, async || stage.cli(&["doctor", stream]).await.contains(text)).await;
+        };
+        stage.lead_in("orders", 1).await;
+        stage.instance("a").acquire("plain", TTL).await;
+        doctor(
+            &stage,
+            "orders",
+            "TTL. No ChangeStreamLeader shows that an operator offers it",
+        )
+        .await;
+
+        stage.operator = Some(Program::operator(
+            &kubeconfig,
+            &["-n", stage.ns.name(), &stage.crash_option()],
+        ));
+        stage.says("orders", CRASH_TAKEOVER, "RequestRefused").await;
+        doctor(
+            &stage,
+            "orders",
+            "missing permission (403): list pods in namespace",
+        )
+        .await;
+        let pods = json!({"apiGroups": [""], "resources": ["pods"], "verbs": ["list", "watch"]});
+        bind(&stage, "pods", vec![pods], &user).await;
+        stage.says("orders", CRASH_TAKEOVER, "InEffect").await;
+        doctor(&stage, "orders", "ok    crash takeover is in effect for orders").await;
+        doctor(&stage, "plain", "TTL. The leader has not asked for it").await;
+
+        stage.ended_pod("worker", &mark(1)).await;
+        stage
+            .operator()
+            .says("missing permission (403): update leases")
+            .await;
+        let leases =
+            json!({"apiGroups": ["coordination.k8s.io"], "resources": ["leases"], "verbs": ["update"]});
+        bind(&stage, "leases", vec![leases], &user).await;
+        stage.says("orders", HELD, "LeaderCrashed").await;
+    }
+
+    #[tokio::test]
+    async fn doctor_names_the_selector_while_the_leaders_pod_does_not_match_it() {
+        let mut stage = Stage::empty("crash-selector").await;
+        stage.lead_in("orders", 1).await;
+        stage.ended_pod("a", "an earlier container").await;
+        stage.start(&[&stage.crash_option(), "--crash-takeover-pod-selector=app=orders"]);
+        let missing =
+            "TTL. No Pod named a in this namespace matches app=orders. Give the leader's Pod these labels";
+        for (label, reason, text) in [
+            ("a", "PodNotFound", missing),
+            (
+                "orders",
+                "InEffect",
+                "ok    crash takeover is in effect for orders",
+            ),
+            ("other", "PodNotFound", missing),
+        ] {
+            let labels = Patch::Merge(json!({"metadata": {"labels": {"app": label}}}));
+            stage
+                .ns
+                .api::<Pod>()
+                .patch("a", &PatchParams::default(), &labels)
+                .await
+                .unwrap();
+            stage.says("orders", CRASH_TAKEOVER, reason).await;
+            let said = stage.cli(&["doctor", "orders"]).await;
+            assert!(said.contains(text), "{said}");
+        }
+    }
 }

@@ -87,54 +87,6 @@ pub(super) fn paused(stream: &str) -> ChangeStreamLeaderSpec {
 }
 
 #[tokio::test]
-async fn the_steps_of_the_guide_start_no_work_in_a_new_cluster() {
-    let mut stage = Stage::empty("declared-new").await;
-    let guide = include_str!("../../../docs/spread.md")
-        .split_once("## Pause from Git")
-        .unwrap()
-        .1;
-    let manifest = guide
-        .split_once("```yaml\n")
-        .unwrap()
-        .1
-        .split_once("```")
-        .unwrap()
-        .0;
-    std::fs::write(stage.ns.folder().join("orders.yaml"), manifest).unwrap();
-    let kubectl = async |stage: &Stage, start: &str| {
-        let line = guide.lines().find(|line| line.starts_with(start)).unwrap();
-        let mut kubectl = stage.control_plane.kubectl();
-        kubectl
-            .args(line.split(' ').skip(1))
-            .args(["--namespace", stage.ns.name()]);
-        output_within(PATIENCE, kubectl.current_dir(stage.ns.folder()))
-            .await
-            .assert(0, "");
-    };
-    stage.start_pausing();
-    kubectl(&stage, "kubectl apply -f orders.yaml").await;
-    kubectl(&stage, "kubectl wait").await;
-    let status = stage.objects().get("orders").await.unwrap().status.unwrap();
-    assert_eq!(condition(&status, WORKING), is("False", "Paused"));
-    stage
-        .command(&["run", "orders", "--no-wait", "--", "true"], 75, "")
-        .await;
-
-    // The pause lasts without the operator, which later finds that nobody wants it any more.
-    stage.operator = None;
-    stage
-        .objects()
-        .delete("orders", &Default::default())
-        .await
-        .unwrap();
-    stage
-        .command(&["resume", "orders"], 1, "Remove spec.paused")
-        .await;
-    stage.start_pausing();
-    stage.command(&["run", "orders", "--", "true"], 0, "").await;
-}
-
-#[tokio::test]
 async fn it_stops_a_leader_with_any_name_and_follows_the_field() {
     let mut stage = Stage::empty("declared").await;
     stage.start_pausing();
@@ -171,56 +123,6 @@ async fn it_stops_a_leader_with_any_name_and_follows_the_field() {
     assert_eq!(starts.load(SeqCst), before);
     stage.set_paused(&name, None).await.unwrap();
     eventually("it works again", async || starts.load(SeqCst) > before).await;
-}
-
-#[tokio::test]
-async fn it_never_ends_the_pause_of_a_person() {
-    let mut stage = Stage::empty("declared-person").await;
-    stage.start_pausing();
-    let (own, kims) = (
-        Some("paused: migration (spec.paused)"),
-        Some("paused: migration (kim)"),
-    );
-    let pause = ["pause", "orders", "--reason=migration", "--for=1h"];
-    // As a copy of a discovered object has them.
-    let mut copy = ChangeStreamLeader::new("orders", paused("orders"));
-    let labels = json!({"app.kubernetes.io/managed-by": "leasewarden", "leasewarden.dev/discovered": "true"});
-    copy.metadata.labels = serde_json::from_value(labels).unwrap();
-    stage
-        .objects()
-        .create(&PostParams::default(), &copy)
-        .await
-        .unwrap();
-    stage.holder_is("orders", own).await;
-    stage
-        .command(&pause, 1, "until somebody removes spec.paused")
-        .await;
-    stage.set_paused("orders", None).await.unwrap();
-    stage.holder_is("orders", None).await;
-
-    stage.command(&pause, 0, "is paused").await;
-    stage.holder_is("orders", kims).await;
-    for reason in [Some("again"), None] {
-        let generation = stage
-            .set_paused("orders", reason)
-            .await
-            .unwrap()
-            .metadata
-            .generation;
-        stage
-            .status("orders", |status| status.observed_generation == generation)
-            .await;
-    }
-    // By the end of this other pause, the operator has had time to do harm.
-    stage.write_object("other", paused("other")).await;
-    stage.holder_is("other", own).await;
-    stage.set_paused("other", None).await.unwrap();
-    stage.holder_is("other", None).await;
-    stage.command(&["who", "orders"], 1, "migration (kim)").await;
-
-    stage.set_paused("orders", Some("migration")).await.unwrap();
-    stage.command(&["resume", "orders"], 0, "is resumed").await;
-    stage.holder_is("orders", own).await;
 }
 
 mod long {
@@ -285,5 +187,104 @@ mod long {
         stage
             .command(&["resume", "orders", "--force"], 0, "is resumed")
             .await;
+    }
+
+    #[tokio::test]
+    async fn the_steps_of_the_guide_start_no_work_in_a_new_cluster() {
+        let mut stage = Stage::empty("declared-new").await;
+        let guide = include_str!("../../../docs/spread.md")
+            .split_once("## Pause from Git")
+            .unwrap()
+            .1;
+        let manifest = guide
+            .split_once("```yaml\n")
+            .unwrap()
+            .1
+            .split_once("```")
+            .unwrap()
+            .0;
+        std::fs::write(stage.ns.folder().join("orders.yaml"), manifest).unwrap();
+        let kubectl = async |stage: &Stage, start: &str| {
+            let line = guide.lines().find(|line| line.starts_with(start)).unwrap();
+            let mut kubectl = stage.control_plane.kubectl();
+            kubectl
+                .args(line.split(' ').skip(1))
+                .args(["--namespace", stage.ns.name()]);
+            output_within(PATIENCE, kubectl.current_dir(stage.ns.folder()))
+                .await
+                .assert(0, "");
+        };
+        stage.start_pausing();
+        kubectl(&stage, "kubectl apply -f orders.yaml").await;
+        kubectl(&stage, "kubectl wait").await;
+        let status = stage.objects().get("orders").await.unwrap().status.unwrap();
+        assert_eq!(condition(&status, WORKING), is("False", "Paused"));
+        stage
+            .command(&["run", "orders", "--no-wait", "--", "true"], 75, "")
+            .await;
+
+        // The pause lasts without the operator, which later finds that nobody wants it any more.
+        stage.operator = None;
+        stage
+            .objects()
+            .delete("orders", &Default::default())
+            .await
+            .unwrap();
+        stage
+            .command(&["resume", "orders"], 1, "Remove spec.paused")
+            .await;
+        stage.start_pausing();
+        stage.command(&["run", "orders", "--", "true"], 0, "").await;
+    }
+
+    #[tokio::test]
+    async fn it_never_ends_the_pause_of_a_person() {
+        let mut stage = Stage::empty("declared-person").await;
+        stage.start_pausing();
+        let (own, kims) = (
+            Some("paused: migration (spec.paused)"),
+            Some("paused: migration (kim)"),
+        );
+        let pause = ["pause", "orders", "--reason=migration", "--for=1h"];
+        // As a copy of a discovered object has them.
+        let mut copy = ChangeStreamLeader::new("orders", paused("orders"));
+        let labels =
+            json!({"app.kubernetes.io/managed-by": "leasewarden", "leasewarden.dev/discovered": "true"});
+        copy.metadata.labels = serde_json::from_value(labels).unwrap();
+        stage
+            .objects()
+            .create(&PostParams::default(), &copy)
+            .await
+            .unwrap();
+        stage.holder_is("orders", own).await;
+        stage
+            .command(&pause, 1, "until somebody removes spec.paused")
+            .await;
+        stage.set_paused("orders", None).await.unwrap();
+        stage.holder_is("orders", None).await;
+
+        stage.command(&pause, 0, "is paused").await;
+        stage.holder_is("orders", kims).await;
+        for reason in [Some("again"), None] {
+            let generation = stage
+                .set_paused("orders", reason)
+                .await
+                .unwrap()
+                .metadata
+                .generation;
+            stage
+                .status("orders", |status| status.observed_generation == generation)
+                .await;
+        }
+        // By the end of this other pause, the operator has had time to do harm.
+        stage.write_object("other", paused("other")).await;
+        stage.holder_is("other", own).await;
+        stage.set_paused("other", None).await.unwrap();
+        stage.holder_is("other", None).await;
+        stage.command(&["who", "orders"], 1, "migration (kim)").await;
+
+        stage.set_paused("orders", Some("migration")).await.unwrap();
+        stage.command(&["resume", "orders"], 0, "is resumed").await;
+        stage.holder_is("orders", own).await;
     }
 }

@@ -163,40 +163,6 @@ async fn if_both_names_are_taken_the_log_says_so_and_there_is_no_hot_loop() {
 }
 
 #[tokio::test]
-async fn a_deleted_namespace_is_not_reported_as_a_missing_permission() {
-    let mut stage = Stage::new("ends").await;
-    assert!(
-        !stage.control_plane.is_existing(),
-        "the finalizer below is only for a cluster of our own"
-    );
-    stage.instance("a").acquire("orders", HOUR).await;
-    stage.holder_is("orders", Some("a")).await;
-    // A finalizer keeps the Lease, so that it exists longer than its object.
-    stage
-        .patch_lease(
-            "orders",
-            json!({"metadata": {"finalizers": ["leasewarden.dev/test"]}}),
-        )
-        .await;
-    Api::<Namespace>::all(stage.ns.client.clone())
-        .delete(stage.ns.name(), &DeleteParams::default())
-        .await
-        .unwrap();
-    stage.object_goes("orders").await;
-    stage
-        .patch_lease("orders", json!({"metadata": {"finalizers": null}}))
-        .await;
-    eventually("the Lease is gone", || async {
-        let left = stage.leases().get_opt("orders").await.unwrap();
-        left.is_none().then_some(())
-    })
-    .await;
-    assert_eq!(stage.operator().ends_after(Signal::TERM).await.code(), Some(0));
-    let log = stage.operator().stderr();
-    assert!(!log.contains("missing permission"), "{log}");
-}
-
-#[tokio::test]
 async fn another_streams_lease_is_a_conflict() {
     let stage = Stage::new("conflict").await;
     stage.instance("a").acquire("payments", HOUR).await;
@@ -295,4 +261,42 @@ async fn odd_leases_do_no_harm() {
     assert!(enormous.holder_identity.unwrap().len() <= 1024);
     let token = stage.status("token", |s| !s.conditions.is_empty()).await;
     assert_eq!(condition(&token, READY), is("False", "FencingTokenUnusable"));
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_deleted_namespace_is_not_reported_as_a_missing_permission() {
+        let mut stage = Stage::new("ends").await;
+        assert!(
+            !stage.control_plane.is_existing(),
+            "the finalizer below is only for a cluster of our own"
+        );
+        stage.instance("a").acquire("orders", HOUR).await;
+        stage.holder_is("orders", Some("a")).await;
+        // A finalizer keeps the Lease, so that it exists longer than its object.
+        stage
+            .patch_lease(
+                "orders",
+                json!({"metadata": {"finalizers": ["leasewarden.dev/test"]}}),
+            )
+            .await;
+        Api::<Namespace>::all(stage.ns.client.clone())
+            .delete(stage.ns.name(), &DeleteParams::default())
+            .await
+            .unwrap();
+        stage.object_goes("orders").await;
+        stage
+            .patch_lease("orders", json!({"metadata": {"finalizers": null}}))
+            .await;
+        eventually("the Lease is gone", || async {
+            let left = stage.leases().get_opt("orders").await.unwrap();
+            left.is_none().then_some(())
+        })
+        .await;
+        assert_eq!(stage.operator().ends_after(Signal::TERM).await.code(), Some(0));
+        let log = stage.operator().stderr();
+        assert!(!log.contains("missing permission"), "{log}");
+    }
 }

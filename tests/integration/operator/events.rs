@@ -154,33 +154,6 @@ async fn an_object_with_the_longest_name_has_events() {
 }
 
 #[tokio::test]
-async fn many_short_jobs_cause_few_events_and_do_not_hide_a_warning() {
-    let mut stage = Stage::new("many-jobs").await;
-    for job in (0..15).map(|n| format!("job-{n}")) {
-        let instance = stage.instance(&job);
-        instance.acquire("orders", HOUR).await;
-        stage.holder_is("orders", Some(&job)).await;
-        instance.release("orders").await;
-        stage.holder_is("orders", None).await;
-    }
-    stage.instance("last").acquire("orders", HOUR).await;
-    stage.expire_soon("orders").await;
-    stage
-        .reports("orders", "Warning", "LeaseExpired", "did not renew")
-        .await;
-    let says = "leaving out Normal Events in this namespace";
-    stage.operator().says(says).await;
-    assert_eq!(stage.operator().stderr().matches(says).count(), 1);
-    let normal = kube::api::ListParams::default().fields("type=Normal");
-    let sent = stage.ns.api::<Event>().list(&normal).await.unwrap().items.len();
-    // An Event whose reply came too late is not counted, but may be stored.
-    assert!(
-        sent == 20 || ((21..25).contains(&sent) && stage.excuses_dropped_event("Normal")),
-        "{sent}"
-    );
-}
-
-#[tokio::test]
 async fn a_repetition_of_a_deleted_event_is_a_new_event() {
     let stage = Stage::new("deleted-event").await;
     let a = stage.instance("a");
@@ -196,5 +169,36 @@ async fn a_repetition_of_a_deleted_event_is_a_new_event() {
         }
         a.release("orders").await;
         stage.holder_is("orders", None).await;
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn many_short_jobs_cause_few_events_and_do_not_hide_a_warning() {
+        let mut stage = Stage::new("many-jobs").await;
+        for job in (0..15).map(|n| format!("job-{n}")) {
+            let instance = stage.instance(&job);
+            instance.acquire("orders", HOUR).await;
+            stage.holder_is("orders", Some(&job)).await;
+            instance.release("orders").await;
+            stage.holder_is("orders", None).await;
+        }
+        stage.instance("last").acquire("orders", HOUR).await;
+        stage.expire_soon("orders").await;
+        stage
+            .reports("orders", "Warning", "LeaseExpired", "did not renew")
+            .await;
+        let says = "leaving out Normal Events in this namespace";
+        stage.operator().says(says).await;
+        assert_eq!(stage.operator().stderr().matches(says).count(), 1);
+        let normal = kube::api::ListParams::default().fields("type=Normal");
+        let sent = stage.ns.api::<Event>().list(&normal).await.unwrap().items.len();
+        // An Event whose reply came too late is not counted, but may be stored.
+        assert!(
+            sent == 20 || ((21..25).contains(&sent) && stage.excuses_dropped_event("Normal")),
+            "{sent}"
+        );
     }
 }

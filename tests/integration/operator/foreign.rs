@@ -144,55 +144,6 @@ async fn elections_are_shown_with_their_history_and_alert_only_once_declared() {
 }
 
 #[tokio::test]
-async fn a_declared_election_is_ready_and_is_never_written_to() {
-    for all_leases in ["--all-leases=true", "--all-leases=false"] {
-        let mut stage = Stage::empty("foreign-writes").await;
-        stage.elect("controller", "a_1", 600).await;
-        for name in ["paused", "unused"] {
-            stage.elect(name, "", 1).await;
-        }
-        let versions = async |stage: &Stage| {
-            let foreign = ListParams::default().labels("!app.kubernetes.io/managed-by");
-            let leases = stage.leases().list(&foreign).await.unwrap();
-            leases
-                .iter()
-                .map(ResourceExt::resource_version)
-                .collect::<Vec<_>>()
-        };
-        let before = versions(&stage).await;
-        stage.write_object("controller", spec("controller")).await;
-        let paused = json!({"streamName": "paused", "paused": {"reason": "test"}});
-        stage
-            .write_object("paused", serde_json::from_value(paused).unwrap())
-            .await;
-        let namespaced =
-            ["pause", "crash-takeover"].map(|what| format!("--{what}-namespace={}", stage.ns.name()));
-        stage.start(&[
-            all_leases,
-            "--delete-unused-leases-after=1s",
-            &namespaced[0],
-            &namespaced[1],
-        ]);
-
-        let status = stage.holder_is("controller", Some("a_1")).await;
-        assert_eq!(condition(&status, READY), is("True", "ForeignLease"));
-        let time = status.expiration_time.map(|time| time.0.to_string());
-        assert_eq!(status.expires.unwrap(), time.as_deref().unwrap_or("within 10m"));
-        let status = stage.says("paused", READY, "RequestRefused").await;
-        assert!(status.condition(READY).unwrap().message.contains("another tool"));
-        stage.operator().says("spec.paused is not followed").await;
-        // One of ours, which expires later than those, is cleaned up.
-        stage.instance("a").acquire("ours", Duration::from_secs(2)).await;
-        stage.operator().says("deleted an unused Lease").await;
-        eventually("our Lease is gone", async || {
-            stage.ns.lease_if_any("ours").await.is_none()
-        })
-        .await;
-        assert_eq!((before.len(), versions(&stage).await), (3, before));
-    }
-}
-
-#[tokio::test]
 async fn a_platform_that_allows_no_objects_beside_its_leases_causes_no_alert() {
     let mut stage = Stage::empty("foreign-refused").await;
     stage.elect("scheduler", "a_1", 600).await;
@@ -208,51 +159,104 @@ async fn a_platform_that_allows_no_objects_beside_its_leases_causes_no_alert() {
     assert!(!page.contains("leasewarden_request_failing{"), "{page}");
 }
 
-#[tokio::test]
-async fn status_lists_them_on_request_and_finds_them_by_their_real_names() {
-    let stage = Stage::empty("foreign-status").await;
-    stage.heartbeats().await;
-    stage.elect(DOTTED, "a_1", 600).await;
-    let run = async |line: &[&str]| output(&mut stage.ns.command(line)).await;
-    run(&["status"]).await.assert(0, "Add --all-leases");
-    let listed = run(&["status", "--all-leases", "-o", "name"]).await.stdout;
-    assert!(listed.lines().count() == 1 && listed.contains(DOTTED), "{listed}");
-    for verb in ["status", "history", "who"] {
-        let shown = run(&[verb, DOTTED]).await.stdout;
-        assert!(shown.contains("a_1"), "{shown}");
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_declared_election_is_ready_and_is_never_written_to() {
+        for all_leases in ["--all-leases=true", "--all-leases=false"] {
+            let mut stage = Stage::empty("foreign-writes").await;
+            stage.elect("controller", "a_1", 600).await;
+            for name in ["paused", "unused"] {
+                stage.elect(name, "", 1).await;
+            }
+            let versions = async |stage: &Stage| {
+                let foreign = ListParams::default().labels("!app.kubernetes.io/managed-by");
+                let leases = stage.leases().list(&foreign).await.unwrap();
+                leases
+                    .iter()
+                    .map(ResourceExt::resource_version)
+                    .collect::<Vec<_>>()
+            };
+            let before = versions(&stage).await;
+            stage.write_object("controller", spec("controller")).await;
+            let paused = json!({"streamName": "paused", "paused": {"reason": "test"}});
+            stage
+                .write_object("paused", serde_json::from_value(paused).unwrap())
+                .await;
+            let namespaced =
+                ["pause", "crash-takeover"].map(|what| format!("--{what}-namespace={}", stage.ns.name()));
+            stage.start(&[
+                all_leases,
+                "--delete-unused-leases-after=1s",
+                &namespaced[0],
+                &namespaced[1],
+            ]);
+
+            let status = stage.holder_is("controller", Some("a_1")).await;
+            assert_eq!(condition(&status, READY), is("True", "ForeignLease"));
+            let time = status.expiration_time.map(|time| time.0.to_string());
+            assert_eq!(status.expires.unwrap(), time.as_deref().unwrap_or("within 10m"));
+            let status = stage.says("paused", READY, "RequestRefused").await;
+            assert!(status.condition(READY).unwrap().message.contains("another tool"));
+            stage.operator().says("spec.paused is not followed").await;
+            // One of ours, which expires later than those, is cleaned up.
+            stage.instance("a").acquire("ours", Duration::from_secs(2)).await;
+            stage.operator().says("deleted an unused Lease").await;
+            eventually("our Lease is gone", async || {
+                stage.ns.lease_if_any("ours").await.is_none()
+            })
+            .await;
+            assert_eq!((before.len(), versions(&stage).await), (3, before));
+        }
     }
-    assert_eq!(
-        run(&["wait", DOTTED, "--for=free", "--timeout=1s"]).await.code(),
-        Some(1)
-    );
-    let advice = run(&["doctor", DOTTED]).await.stdout;
-    assert!(
-        advice.contains("another tool leads")
-            && !advice.contains("watchdog")
-            && !advice.contains("crashTakeover"),
-        "{advice}"
-    );
-    // Commands that write do not guess the Lease.
-    run(&["release", DOTTED, "--force", "--yes"])
-        .await
-        .assert(1, "add --exact-name");
-    run(&["pause", DOTTED, "--exact-name", "--reason=test"])
-        .await
-        .assert(1, "another tool");
 
-    let mut watch = Process::start(&mut stage.ns.command(&["status", "--all-leases", "--watch"]));
-    watch.prints(DOTTED).await;
-    stage.elect("later", "b_2", 600).await;
-    assert!(watch.line().await.starts_with("later"));
+    #[tokio::test]
+    async fn status_lists_them_on_request_and_finds_them_by_their_real_names() {
+        let stage = Stage::empty("foreign-status").await;
+        stage.heartbeats().await;
+        stage.elect(DOTTED, "a_1", 600).await;
+        let run = async |line: &[&str]| output(&mut stage.ns.command(line)).await;
+        run(&["status"]).await.assert(0, "Add --all-leases");
+        let listed = run(&["status", "--all-leases", "-o", "name"]).await.stdout;
+        assert!(listed.lines().count() == 1 && listed.contains(DOTTED), "{listed}");
+        for verb in ["status", "history", "who"] {
+            let shown = run(&[verb, DOTTED]).await.stdout;
+            assert!(shown.contains("a_1"), "{shown}");
+        }
+        assert_eq!(
+            run(&["wait", DOTTED, "--for=free", "--timeout=1s"]).await.code(),
+            Some(1)
+        );
+        let advice = run(&["doctor", DOTTED]).await.stdout;
+        assert!(
+            advice.contains("another tool leads")
+                && !advice.contains("watchdog")
+                && !advice.contains("crashTakeover"),
+            "{advice}"
+        );
+        // Commands that write do not guess the Lease.
+        run(&["release", DOTTED, "--force", "--yes"])
+            .await
+            .assert(1, "add --exact-name");
+        run(&["pause", DOTTED, "--exact-name", "--reason=test"])
+            .await
+            .assert(1, "another tool");
 
-    // A person may free the lock, but the Lease does not become ours by that.
-    run(&["release", "later", "--force", "--yes"])
-        .await
-        .assert(0, "released the lock of b_2");
-    let lease = stage.leases().get("later").await.unwrap();
-    assert!(
-        lease.labels().is_empty() && lease.annotations().is_empty(),
-        "{lease:?}"
-    );
-    assert_eq!(lease.spec.unwrap().holder_identity.as_deref(), Some(""));
+        let mut watch = Process::start(&mut stage.ns.command(&["status", "--all-leases", "--watch"]));
+        watch.prints(DOTTED).await;
+        stage.elect("later", "b_2", 600).await;
+        assert!(watch.line().await.starts_with("later"));
+
+        // A person may free the lock, but the Lease does not become ours by that.
+        run(&["release", "later", "--force", "--yes"])
+            .await
+            .assert(0, "released the lock of b_2");
+        let lease = stage.leases().get("later").await.unwrap();
+        assert!(
+            lease.labels().is_empty() && lease.annotations().is_empty(),
+            "{lease:?}"
+        );
+        assert_eq!(lease.spec.unwrap().holder_identity.as_deref(), Some(""));
+    }
 }

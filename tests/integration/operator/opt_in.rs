@@ -144,46 +144,6 @@ async fn the_permissions_enable_both_features() {
 }
 
 #[tokio::test]
-async fn without_one_permission_nothing_is_written_and_the_command_is_shown() {
-    let lacks = async |missing| {
-        let mut stage = Stage::empty("opt-in-partly").await;
-        let verbs: Vec<_> = ALL.into_iter().filter(|verb| *verb != missing).collect();
-        stage.opt_in(&verbs).await;
-        stage.ask_for_both().await;
-        stage.start_offering(&[]).await;
-        let command = stage.command_to_opt_in();
-        stage.crash_is_ignored(&command).await;
-        stage.pause_is_ignored(&command).await;
-        for stream in ["orders", "returns"] {
-            let said = stage.cli(&["doctor", stream]).await;
-            assert_eq!(said.matches(&command).count(), 1, "{said}");
-        }
-        assert_eq!(stage.operator().requests("pods"), 0);
-        stage.operator().hides_refusals().await;
-    };
-    futures_util::future::join_all(ALL.map(lacks)).await;
-}
-
-#[tokio::test]
-async fn the_role_of_one_list_does_not_enable_the_other_feature() {
-    let mut stage = Stage::empty("opt-in-crash-list").await;
-    stage.opt_in(&["list", "watch", "update"]).await;
-    stage.ask_for_both().await;
-    stage.start_offering(&[&stage.crash_option()]).await;
-    stage.says("orders", HELD, "LeaderCrashed").await;
-    stage.pause_is_ignored(&stage.command_to_opt_in()).await;
-
-    let mut stage = Stage::empty("opt-in-pause-list").await;
-    stage.opt_in(&["create", "update"]).await;
-    stage.ask_for_both().await;
-    stage
-        .start_offering(&[&format!("--pause-namespace={}", stage.ns.name())])
-        .await;
-    stage.says("returns", WORKING, "Paused").await;
-    stage.crash_is_ignored(&stage.command_to_opt_in()).await;
-}
-
-#[tokio::test]
 async fn the_operators_own_namespace_needs_the_lists_whatever_the_permissions() {
     let mut stage = Stage::empty("opt-in-own").await;
     stage.ask_for_both().await;
@@ -364,5 +324,45 @@ mod long {
         assert_eq!(signs(), before);
         operator.hides_refusals().await;
         assert!(stage.ns.is_held("orders").await && stage.ns.is_held("returns").await);
+    }
+
+    #[tokio::test]
+    async fn without_one_permission_nothing_is_written_and_the_command_is_shown() {
+        let lacks = async |missing| {
+            let mut stage = Stage::empty("opt-in-partly").await;
+            let verbs: Vec<_> = ALL.into_iter().filter(|verb| *verb != missing).collect();
+            stage.opt_in(&verbs).await;
+            stage.ask_for_both().await;
+            stage.start_offering(&[]).await;
+            let command = stage.command_to_opt_in();
+            stage.crash_is_ignored(&command).await;
+            stage.pause_is_ignored(&command).await;
+            for stream in ["orders", "returns"] {
+                let said = stage.cli(&["doctor", stream]).await;
+                assert_eq!(said.matches(&command).count(), 1, "{said}");
+            }
+            assert_eq!(stage.operator().requests("pods"), 0);
+            stage.operator().hides_refusals().await;
+        };
+        futures_util::future::join_all(ALL.map(lacks)).await;
+    }
+
+    #[tokio::test]
+    async fn the_role_of_one_list_does_not_enable_the_other_feature() {
+        let mut stage = Stage::empty("opt-in-crash-list").await;
+        stage.opt_in(&["list", "watch", "update"]).await;
+        stage.ask_for_both().await;
+        stage.start_offering(&[&stage.crash_option()]).await;
+        stage.says("orders", HELD, "LeaderCrashed").await;
+        stage.pause_is_ignored(&stage.command_to_opt_in()).await;
+
+        let mut stage = Stage::empty("opt-in-pause-list").await;
+        stage.opt_in(&["create", "update"]).await;
+        stage.ask_for_both().await;
+        stage
+            .start_offering(&[&format!("--pause-namespace={}", stage.ns.name())])
+            .await;
+        stage.says("returns", WORKING, "Paused").await;
+        stage.crash_is_ignored(&stage.command_to_opt_in()).await;
     }
 }

@@ -86,20 +86,6 @@ async fn missing(verb: &str, resource: &str, says: &str) {
 }
 
 #[tokio::test]
-async fn leases() {
-    for verb in ["get", "list", "watch"] {
-        missing(verb, "leases", "leases.coordination.k8s.io").await;
-    }
-}
-
-#[tokio::test]
-async fn objects() {
-    for verb in ["list", "watch", "create", "delete"] {
-        missing(verb, "changestreamleaders", "changestreamleaders.leasewarden.dev").await;
-    }
-}
-
-#[tokio::test]
 async fn status() {
     missing(
         "update",
@@ -250,4 +236,22 @@ async fn the_documented_roles_are_enough() {
         .reports("orders", "Normal", "LeaderReleased", "a released the lock.")
         .await;
     assert!(!stage.operator().stderr().contains("missing permission"));
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn leases() {
+        for verb in ["get", "list", "watch"] {
+            missing(verb, "leases", "leases.coordination.k8s.io").await;
+        }
+    }
+
+    #[tokio::test]
+    async fn objects() {
+        for verb in ["list", "watch", "create", "delete"] {
+            missing(verb, "changestreamleaders", "changestreamleaders.leasewarden.dev").await;
+        }
+    }
 }

@@ -118,34 +118,6 @@ async fn a_replica_that_takes_over_lists_nothing_first() {
 }
 
 #[tokio::test]
-async fn a_replica_that_takes_over_writes_what_the_last_one_could_not() {
-    let stage = Stage::empty("replica-unwritten").await;
-    let proxy = stage.ns.proxy();
-    let (folder, kubeconfig) = through(&proxy);
-    let mut first = stage.replica_by(&kubeconfig, &[&short_ttl()]).keeping(folder);
-    leads(&first).await;
-    let second = stage.replica(&[LONG_TTL]);
-    stands_by(&second).await;
-    let [a, b] = ["a", "b"].map(|id| stage.instance(id));
-    a.acquire("orders", HOUR).await;
-    stage.holder_is("orders", Some("a")).await;
-
-    let refused = Fault::Respond(Canned::status(StatusCode::INTERNAL_SERVER_ERROR, "InternalError"));
-    proxy.rule(Match::put("/status"), refused);
-    a.release("orders").await;
-    b.acquire("orders", HOUR).await;
-    first.ends_after(Signal::KILL).await;
-    let status = stage.holder_is("orders", Some("b")).await;
-    // The second replica has seen the release, although it did not write then.
-    let past: Vec<_> = status
-        .history
-        .iter()
-        .map(|p| (p.holder_identity.as_str(), p.ended))
-        .collect();
-    assert_eq!(past, [("a", Ended::Released)]);
-}
-
-#[tokio::test]
 async fn a_replica_that_crashes_is_replaced_within_the_ttl() {
     let stage = Stage::empty("replica-killed").await;
     let mut first = stage.replica(&[&short_ttl()]);
@@ -155,27 +127,6 @@ async fn a_replica_that_crashes_is_replaced_within_the_ttl() {
     stage.instance("a").acquire("orders", HOUR).await;
     stage.holder_is("orders", Some("a")).await;
     leads(&second).await;
-}
-
-#[tokio::test]
-async fn a_replica_that_cannot_renew_stops_writing_and_can_lead_again() {
-    let stage = Stage::empty("replica-cut").await;
-    let base = stage.control_plane.kube_config();
-    let proxy = FaultProxy::start(&base).unwrap();
-    let (folder, kubeconfig) = through(&proxy);
-    let cut = stage.replica_by(&kubeconfig, &[&short_ttl()]).keeping(folder);
-    leads(&cut).await;
-    proxy.cut_all();
-    let other = stage.replica(&[LONG_TTL]);
-    leads(&other).await;
-    assert_eq!(cut.metric("leasewarden_operator_leader").await, Some(0.0));
-    let written = "leasewarden_status_writes_total{reason=\"change\"}";
-    let before = cut.metric(written).await;
-    proxy.restore();
-    stands_by(&cut).await;
-    stage.instance("a").acquire("orders", HOUR).await;
-    stage.holder_is("orders", Some("a")).await;
-    assert_eq!(cut.metric(written).await, before);
 }
 
 #[tokio::test]
@@ -215,4 +166,57 @@ async fn a_replica_that_is_stopped_while_it_acquires_the_lock_releases_it() {
     held.release();
     assert_eq!(replica.code().await, Some(0));
     assert!(stage.ns.is_free("leasewarden-operator").await);
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_replica_that_takes_over_writes_what_the_last_one_could_not() {
+        let stage = Stage::empty("replica-unwritten").await;
+        let proxy = stage.ns.proxy();
+        let (folder, kubeconfig) = through(&proxy);
+        let mut first = stage.replica_by(&kubeconfig, &[&short_ttl()]).keeping(folder);
+        leads(&first).await;
+        let second = stage.replica(&[LONG_TTL]);
+        stands_by(&second).await;
+        let [a, b] = ["a", "b"].map(|id| stage.instance(id));
+        a.acquire("orders", HOUR).await;
+        stage.holder_is("orders", Some("a")).await;
+
+        let refused = Fault::Respond(Canned::status(StatusCode::INTERNAL_SERVER_ERROR, "InternalError"));
+        proxy.rule(Match::put("/status"), refused);
+        a.release("orders").await;
+        b.acquire("orders", HOUR).await;
+        first.ends_after(Signal::KILL).await;
+        let status = stage.holder_is("orders", Some("b")).await;
+        // The second replica has seen the release, although it did not write then.
+        let past: Vec<_> = status
+            .history
+            .iter()
+            .map(|p| (p.holder_identity.as_str(), p.ended))
+            .collect();
+        assert_eq!(past, [("a", Ended::Released)]);
+    }
+
+    #[tokio::test]
+    async fn a_replica_that_cannot_renew_stops_writing_and_can_lead_again() {
+        let stage = Stage::empty("replica-cut").await;
+        let base = stage.control_plane.kube_config();
+        let proxy = FaultProxy::start(&base).unwrap();
+        let (folder, kubeconfig) = through(&proxy);
+        let cut = stage.replica_by(&kubeconfig, &[&short_ttl()]).keeping(folder);
+        leads(&cut).await;
+        proxy.cut_all();
+        let other = stage.replica(&[LONG_TTL]);
+        leads(&other).await;
+        assert_eq!(cut.metric("leasewarden_operator_leader").await, Some(0.0));
+        let written = "leasewarden_status_writes_total{reason=\"change\"}";
+        let before = cut.metric(written).await;
+        proxy.restore();
+        stands_by(&cut).await;
+        stage.instance("a").acquire("orders", HOUR).await;
+        stage.holder_is("orders", Some("a")).await;
+        assert_eq!(cut.metric(written).await, before);
+    }
 }

@@ -114,48 +114,6 @@ async fn stage_in_the_future(name: &str) -> (Stage, FaultProxy) {
 }
 
 #[tokio::test]
-async fn a_leader_that_was_killed_is_overdue_before_its_lock_expires() {
-    let (stage, _proxy) = stage_in_the_future("killed").await;
-    let mut leader = stage.run(&["--ttl=10m"], "echo working >&2; exec sleep 600");
-    leader.logs("working\n").await;
-    leader.kill();
-    let cell = stage.shows("Overdue", "has missed its renewals").await;
-    assert_eq!(cell("HELD"), "True");
-    // Each program knows the server's time only to a second, so these may be behind the operator.
-    eventually("status shows it", async || {
-        let table = stage.program("status").await;
-        let fits = table.stdout.contains("Overdue") && table.stderr.contains("orders: The leader has missed");
-        fits.then_some(()).ok_or(table)
-    })
-    .await;
-    eventually("doctor shows it", async || {
-        let findings = stage.program("doctor").await.stdout;
-        let fits = findings.contains("orders: Overdue.") && findings.contains("still runs");
-        fits.then_some(()).ok_or(findings)
-    })
-    .await;
-}
-
-#[tokio::test]
-async fn a_renewal_ends_the_state_overdue_and_silence_brings_it_back() {
-    let (stage, _proxy) = stage_in_the_future("overdue").await;
-    let (a, ttl) = (stage.instance("a"), Duration::from_secs(600));
-    a.acquire("orders", ttl).await;
-    stage.says("orders", WORKING, "Overdue").await;
-    let watch = Process::start(&mut stage.ns.command(&["status", "--watch"]));
-    let last_line_has = |state: &str| watch.stdout().trim_end().ends_with(state);
-    eventually("both show that it leads", async || {
-        a.renew("orders", ttl).await;
-        tokio::time::sleep(Duration::from_secs(1)).await;
-        let status = stage.objects().get("orders").await.unwrap().status.unwrap();
-        condition(&status, WORKING) == is("True", "Leading") && last_line_has("Leading")
-    })
-    .await;
-    stage.says("orders", WORKING, "Overdue").await;
-    eventually("the watch shows it", async || last_line_has("Overdue")).await;
-}
-
-#[tokio::test]
 async fn a_lag_is_shown_but_not_written_with_each_renewal() {
     let mut stage = Stage::empty("lag").await;
     stage.start(&serving::SERVES);
@@ -361,6 +319,49 @@ mod long {
         stage.program("resume orders").await.success();
         assert_eq!(waits.code().await, Some(0));
         stage.program("wait orders --for=working").await.success();
+    }
+
+    #[tokio::test]
+    async fn a_leader_that_was_killed_is_overdue_before_its_lock_expires() {
+        let (stage, _proxy) = stage_in_the_future("killed").await;
+        let mut leader = stage.run(&["--ttl=10m"], "echo working >&2; exec sleep 600");
+        leader.logs("working\n").await;
+        leader.kill();
+        let cell = stage.shows("Overdue", "has missed its renewals").await;
+        assert_eq!(cell("HELD"), "True");
+        // Each program knows the server's time only to a second, so these may be behind the operator.
+        eventually("status shows it", async || {
+            let table = stage.program("status").await;
+            let fits =
+                table.stdout.contains("Overdue") && table.stderr.contains("orders: The leader has missed");
+            fits.then_some(()).ok_or(table)
+        })
+        .await;
+        eventually("doctor shows it", async || {
+            let findings = stage.program("doctor").await.stdout;
+            let fits = findings.contains("orders: Overdue.") && findings.contains("still runs");
+            fits.then_some(()).ok_or(findings)
+        })
+        .await;
+    }
+
+    #[tokio::test]
+    async fn a_renewal_ends_the_state_overdue_and_silence_brings_it_back() {
+        let (stage, _proxy) = stage_in_the_future("overdue").await;
+        let (a, ttl) = (stage.instance("a"), Duration::from_secs(600));
+        a.acquire("orders", ttl).await;
+        stage.says("orders", WORKING, "Overdue").await;
+        let watch = Process::start(&mut stage.ns.command(&["status", "--watch"]));
+        let last_line_has = |state: &str| watch.stdout().trim_end().ends_with(state);
+        eventually("both show that it leads", async || {
+            a.renew("orders", ttl).await;
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            let status = stage.objects().get("orders").await.unwrap().status.unwrap();
+            condition(&status, WORKING) == is("True", "Leading") && last_line_has("Leading")
+        })
+        .await;
+        stage.says("orders", WORKING, "Overdue").await;
+        eventually("the watch shows it", async || last_line_has("Overdue")).await;
     }
 }
 

@@ -81,71 +81,6 @@ async fn an_object_that_a_finalizer_keeps_says_that_its_lease_is_gone() {
 }
 
 #[tokio::test]
-async fn a_holder_that_renews_after_the_expiry_is_shown_again() {
-    let stage = Stage::new("late-renewal").await;
-    stage.foreign_lease("orders", 2).await;
-    stage.says("orders", HELD, "LeaseExpired").await;
-    let renewing = async {
-        loop {
-            tokio::time::sleep(Duration::from_millis(500)).await;
-            stage.renew_foreign("orders").await;
-        }
-    };
-    tokio::select! {
-        () = renewing => {}
-        status = stage.holder_is("orders", Some("x")) => assert_eq!(status.history, []),
-    }
-}
-
-#[tokio::test]
-async fn namespaces_share_one_budget_and_a_free_share_is_used_again() {
-    let mut stages = [Stage::empty("budget-one").await, Stage::empty("budget-two").await];
-    let names = ["a", "b", "c"];
-    let leases = || names.into_iter().flat_map(|name| [(0, name), (1, name)]);
-    for (stage, name) in leases() {
-        // One write per second is enough for four of them.
-        stages[stage].foreign_lease(name, 6).await;
-    }
-    let second = stages[1].ns.name().to_owned();
-    stages[0].start(&["--namespace", &second, "--status-writes-per-second=1"]);
-    let renewing = async {
-        loop {
-            for (stage, name) in leases() {
-                stages[stage].renew_foreign(name).await;
-            }
-            tokio::time::sleep(Duration::from_secs(1)).await;
-        }
-    };
-    let four_expiries = || {
-        eventually("six leaders and four expiries", || async {
-            tokio::time::sleep(Duration::from_millis(200)).await;
-            let (mut leaders, mut expiries) = (0, Vec::new());
-            for stage in &stages {
-                for object in stage.objects().list(&ListParams::default()).await.unwrap() {
-                    let status = object.status.as_ref()?;
-                    leaders += usize::from(status.holder_identity.is_some());
-                    if status.expiration_time.is_some() && object.spec.status_policy.is_none() {
-                        expiries.push((stage, object.name_any()));
-                    }
-                }
-            }
-            (leaders == 6 && expiries.len() == 4).then_some(expiries)
-        })
-    };
-    let check = async {
-        let (stage, name) = four_expiries().await.remove(0);
-        stage
-            .patch_object(&name, json!({"spec": {"statusPolicy": "TransitionsOnly"}}))
-            .await;
-        four_expiries().await;
-    };
-    tokio::select! {
-        () = renewing => {}
-        () = check => {}
-    }
-}
-
-#[tokio::test]
 async fn a_ttl_of_decades_shows_in_the_status_and_in_a_metric() {
     let mut stage = Stage::empty("decades").await;
     stage.start(&SERVES);
@@ -193,4 +128,73 @@ async fn a_lease_with_the_longest_name_is_shown_even_if_that_name_is_taken() {
     })
     .await;
     assert_eq!(object.spec.stream_name, name);
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_holder_that_renews_after_the_expiry_is_shown_again() {
+        let stage = Stage::new("late-renewal").await;
+        stage.foreign_lease("orders", 2).await;
+        stage.says("orders", HELD, "LeaseExpired").await;
+        let renewing = async {
+            loop {
+                tokio::time::sleep(Duration::from_millis(500)).await;
+                stage.renew_foreign("orders").await;
+            }
+        };
+        tokio::select! {
+            () = renewing => {}
+            status = stage.holder_is("orders", Some("x")) => assert_eq!(status.history, []),
+        }
+    }
+
+    #[tokio::test]
+    async fn namespaces_share_one_budget_and_a_free_share_is_used_again() {
+        let mut stages = [Stage::empty("budget-one").await, Stage::empty("budget-two").await];
+        let names = ["a", "b", "c"];
+        let leases = || names.into_iter().flat_map(|name| [(0, name), (1, name)]);
+        for (stage, name) in leases() {
+            // One write per second is enough for four of them.
+            stages[stage].foreign_lease(name, 6).await;
+        }
+        let second = stages[1].ns.name().to_owned();
+        stages[0].start(&["--namespace", &second, "--status-writes-per-second=1"]);
+        let renewing = async {
+            loop {
+                for (stage, name) in leases() {
+                    stages[stage].renew_foreign(name).await;
+                }
+                tokio::time::sleep(Duration::from_secs(1)).await;
+            }
+        };
+        let four_expiries = || {
+            eventually("six leaders and four expiries", || async {
+                tokio::time::sleep(Duration::from_millis(200)).await;
+                let (mut leaders, mut expiries) = (0, Vec::new());
+                for stage in &stages {
+                    for object in stage.objects().list(&ListParams::default()).await.unwrap() {
+                        let status = object.status.as_ref()?;
+                        leaders += usize::from(status.holder_identity.is_some());
+                        if status.expiration_time.is_some() && object.spec.status_policy.is_none() {
+                            expiries.push((stage, object.name_any()));
+                        }
+                    }
+                }
+                (leaders == 6 && expiries.len() == 4).then_some(expiries)
+            })
+        };
+        let check = async {
+            let (stage, name) = four_expiries().await.remove(0);
+            stage
+                .patch_object(&name, json!({"spec": {"statusPolicy": "TransitionsOnly"}}))
+                .await;
+            four_expiries().await;
+        };
+        tokio::select! {
+            () = renewing => {}
+            () = check => {}
+        }
+    }
 }

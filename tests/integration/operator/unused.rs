@@ -77,16 +77,6 @@ async fn tokens_rise_after_a_lease_was_deleted() {
 }
 
 #[tokio::test]
-async fn by_default_no_lease_is_deleted() {
-    let stage = Stage::new("unused-default").await;
-    let a = stage.instance("a");
-    a.acquire("orders", SHORT).await;
-    stage.holder_is("orders", None).await;
-    tokio::time::sleep(Duration::from_secs(3)).await;
-    assert!(stage.leases().get_opt("orders").await.unwrap().is_some());
-}
-
-#[tokio::test]
 async fn a_lock_that_is_held_stays_whatever_the_clocks_say() {
     let mut stage = Stage::empty("unused-clocks").await;
     let proxy = stage.ns.proxy();
@@ -106,4 +96,18 @@ async fn a_lock_that_is_held_stays_whatever_the_clocks_say() {
 async fn a_lease_to_keep_needs_its_namespace() {
     let refused = output(&mut leasewarden(&["operator", "--keep-lease=orders"])).await;
     refused.assert(2, "such as shop/orders");
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn by_default_no_lease_is_deleted() {
+        let stage = Stage::new("unused-default").await;
+        let a = stage.instance("a");
+        a.acquire("orders", SHORT).await;
+        stage.holder_is("orders", None).await;
+        tokio::time::sleep(Duration::from_secs(3)).await;
+        assert!(stage.leases().get_opt("orders").await.unwrap().is_some());
+    }
 }

@@ -90,46 +90,6 @@ async fn an_expiry_is_refreshed_before_it_lapses() {
 }
 
 #[tokio::test]
-async fn slow_writes_do_not_make_one_expiry_wait_for_another() {
-    const STREAMS: usize = 40;
-    let mut stage = Stage::new("slow-refresh").await;
-    let names = || (0..STREAMS).map(|n| format!("s-{n}"));
-    for name in names() {
-        let spec = json!({"holderIdentity": "a", "leaseDurationSeconds": 36_000});
-        stage
-            .write_lease(json!({"metadata": {"name": name, "labels": labels()}, "spec": spec}))
-            .await;
-    }
-    for name in names() {
-        stage.holder_is(&name, Some("a")).await;
-    }
-    stage.operator().ends_after(Signal::TERM).await;
-    // Less than a sixth of the TTL is left, so the next operator finds that all are due.
-    let soon = jiff::Timestamp::now() + Duration::from_secs(3600);
-    let (params, patch) = (
-        PatchParams::default(),
-        Patch::Merge(
-            json!({"status": {"expirationTime": format!("{soon:.0}"), "expires": format!("{soon:.0}")}}),
-        ),
-    );
-    for name in names() {
-        stage
-            .objects()
-            .patch_status(&name, &params, &patch)
-            .await
-            .unwrap();
-    }
-    let proxy = stage.ns.proxy();
-    let slow = proxy.rule(Match::put("/status"), Fault::Hold);
-    stage.start_behind(&proxy, &[]);
-    slow.wait_fired(STREAMS as u64, LIMIT).await.unwrap();
-    // All are sent before the first one has ended, and is sent again.
-    let writes = proxy.seen().into_iter().filter(|seen| seen.method == "PUT");
-    let written: std::collections::HashSet<_> = writes.take(STREAMS).map(|seen| seen.path).collect();
-    assert_eq!(written.len(), STREAMS);
-}
-
-#[tokio::test]
 async fn two_operators_on_one_namespace_write_each_change_once() {
     let mut stage = Stage::new("two-operators").await;
     let first = stage.operator.take();
@@ -165,4 +125,48 @@ async fn two_operators_on_one_namespace_write_each_change_once() {
         status.history
     );
     drop(first);
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn slow_writes_do_not_make_one_expiry_wait_for_another() {
+        const STREAMS: usize = 40;
+        let mut stage = Stage::new("slow-refresh").await;
+        let names = || (0..STREAMS).map(|n| format!("s-{n}"));
+        for name in names() {
+            let spec = json!({"holderIdentity": "a", "leaseDurationSeconds": 36_000});
+            stage
+                .write_lease(json!({"metadata": {"name": name, "labels": labels()}, "spec": spec}))
+                .await;
+        }
+        for name in names() {
+            stage.holder_is(&name, Some("a")).await;
+        }
+        stage.operator().ends_after(Signal::TERM).await;
+        // Less than a sixth of the TTL is left, so the next operator finds that all are due.
+        let soon = jiff::Timestamp::now() + Duration::from_secs(3600);
+        let (params, patch) = (
+            PatchParams::default(),
+            Patch::Merge(
+                json!({"status": {"expirationTime": format!("{soon:.0}"), "expires": format!("{soon:.0}")}}),
+            ),
+        );
+        for name in names() {
+            stage
+                .objects()
+                .patch_status(&name, &params, &patch)
+                .await
+                .unwrap();
+        }
+        let proxy = stage.ns.proxy();
+        let slow = proxy.rule(Match::put("/status"), Fault::Hold);
+        stage.start_behind(&proxy, &[]);
+        slow.wait_fired(STREAMS as u64, LIMIT).await.unwrap();
+        // All are sent before the first one has ended, and is sent again.
+        let writes = proxy.seen().into_iter().filter(|seen| seen.method == "PUT");
+        let written: std::collections::HashSet<_> = writes.take(STREAMS).map(|seen| seen.path).collect();
+        assert_eq!(written.len(), STREAMS);
+    }
 }

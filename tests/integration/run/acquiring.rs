@@ -27,44 +27,11 @@ async fn the_shortest_wait_still_tries_and_a_held_lock_is_only_logged() {
 }
 
 #[tokio::test]
-async fn a_holder_that_has_expired_is_no_reason_to_skip_the_job() {
-    let mut place = Place::new("run-expired").await;
-    granted_at_last(&place.ns.locks(), "orders", "old", secs(1)).await;
-    let proxy = place.ns.behind_proxy();
-    let full = Canned::plain(StatusCode::INTERNAL_SERVER_ERROR, "database space exceeded");
-    proxy.rule(Match::put("/leases/"), Fault::Respond(full));
-    tokio::time::sleep(Duration::from_secs(10)).await; // until the server's clock proves the expiry
-    let mut run = place.start(&["--wait=0s", "-E0", "--log=off", "--", "true"]);
-    assert_eq!(run.code().await, Some(69));
-    let said = run.stderr();
-    assert!(said.contains("database space exceeded"), "{said}");
-}
-
-#[tokio::test]
 async fn a_holder_whose_clock_is_late_still_holds_the_lock() {
     let place = Place::new("run-late-clock").await;
     let spec = json!({"holderIdentity": "late", "leaseDurationSeconds": 600, "renewTime": "2020-01-01T00:00:00.000000Z"});
     place.ns.create("orders", json!({}), spec).await;
     assert_eq!(place.script(&["--wait=0s"], "true").code().await, Some(75));
-}
-
-#[tokio::test]
-async fn with_restart_it_outlasts_a_store_that_refuses_but_obeys_wait() {
-    let mut place = Place::new("run-outlasts").await;
-    let proxy = place.ns.behind_proxy();
-    let refusal = proxy.rule(
-        Match::any(),
-        Fault::Respond(Canned::status(StatusCode::FORBIDDEN, "Forbidden")),
-    );
-    let run = place.start(&["--restart", "--ttl=2s", "--", "sh", "-c", "echo > ran"]);
-    let mut limited = place.script(&["--restart", "--ttl=1s", "--wait=3s"], "true");
-    assert_eq!(limited.code().await, Some(69));
-    eventually("it logs twice", async || {
-        run.stderr().matches("still cannot lead").count() >= 2
-    })
-    .await;
-    refusal.remove();
-    place.written("ran", 1).await;
 }
 
 #[tokio::test]
@@ -128,4 +95,41 @@ async fn verify_finds_the_lock_of_run_and_nothing_else_is_redirected() {
         place.ns.is_free("orders").await,
         "the nested run has used its usual Lease"
     );
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_holder_that_has_expired_is_no_reason_to_skip_the_job() {
+        let mut place = Place::new("run-expired").await;
+        granted_at_last(&place.ns.locks(), "orders", "old", secs(1)).await;
+        let proxy = place.ns.behind_proxy();
+        let full = Canned::plain(StatusCode::INTERNAL_SERVER_ERROR, "database space exceeded");
+        proxy.rule(Match::put("/leases/"), Fault::Respond(full));
+        tokio::time::sleep(Duration::from_secs(10)).await; // until the server's clock proves the expiry
+        let mut run = place.start(&["--wait=0s", "-E0", "--log=off", "--", "true"]);
+        assert_eq!(run.code().await, Some(69));
+        let said = run.stderr();
+        assert!(said.contains("database space exceeded"), "{said}");
+    }
+
+    #[tokio::test]
+    async fn with_restart_it_outlasts_a_store_that_refuses_but_obeys_wait() {
+        let mut place = Place::new("run-outlasts").await;
+        let proxy = place.ns.behind_proxy();
+        let refusal = proxy.rule(
+            Match::any(),
+            Fault::Respond(Canned::status(StatusCode::FORBIDDEN, "Forbidden")),
+        );
+        let run = place.start(&["--restart", "--ttl=2s", "--", "sh", "-c", "echo > ran"]);
+        let mut limited = place.script(&["--restart", "--ttl=1s", "--wait=3s"], "true");
+        assert_eq!(limited.code().await, Some(69));
+        eventually("it logs twice", async || {
+            run.stderr().matches("still cannot lead").count() >= 2
+        })
+        .await;
+        refusal.remove();
+        place.written("ran", 1).await;
+    }
 }

@@ -52,17 +52,6 @@ async fn exit_codes_tell_what_happened() {
 }
 
 #[tokio::test]
-async fn an_api_server_that_cannot_be_reached_has_an_exit_code_of_its_own() {
-    let mut place = Place::new("run-unreachable").await;
-    let (_folder, nowhere) = to_nowhere();
-    place.ns.kubeconfig = nowhere;
-    for options in [&["--no-wait", "--ttl=2s"][..], &["--wait=1s"]] {
-        let line = [options, &["--", "true"]].concat();
-        assert_eq!(place.start(&line).code().await, Some(69), "{line:?}");
-    }
-}
-
-#[tokio::test]
 async fn a_free_lock_that_cannot_be_acquired_is_not_reported_as_held() {
     let mut place = Place::new("run-no-writes").await;
     let proxy = place.ns.behind_proxy();
@@ -75,72 +64,87 @@ async fn a_free_lock_that_cannot_be_acquired_is_not_reported_as_held() {
     assert_eq!(run, Some(69));
 }
 
-#[tokio::test]
-async fn without_permission_or_with_expired_credentials_it_says_so() {
-    let mut place = Place::new("run-refused").await;
-    let nobody = place.ns.folder().join("nobody");
-    let plane = ControlPlane::shared().await;
-    plane.write_kubeconfig_for_user(&nobody, "nobody", &[]).unwrap();
-    let expired = place.ns.folder().join("expired");
-    let text = std::fs::read_to_string(&place.ns.kubeconfig).unwrap();
-    let mut config: serde_json::Value = serde_saphyr::from_str(&text).unwrap();
-    config["users"][0]["user"] = json!({"token": "expired"});
-    std::fs::write(&expired, config.to_string()).unwrap();
-    let runs = [
-        (nobody, "missing permission"),
-        (expired, "rejected this program's credentials"),
-    ]
-    .map(|(kubeconfig, says)| {
-        place.ns.kubeconfig = kubeconfig;
-        (
-            place.start(&["--no-wait", &steady_ttl(), "--", "touch", "ran"]),
-            says,
-        )
-    });
-    for (mut run, says) in runs {
-        assert_eq!(run.code().await, Some(69));
-        let said = run.stderr();
-        assert!(said.contains(says), "{said}");
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn an_api_server_that_cannot_be_reached_has_an_exit_code_of_its_own() {
+        let mut place = Place::new("run-unreachable").await;
+        let (_folder, nowhere) = to_nowhere();
+        place.ns.kubeconfig = nowhere;
+        for options in [&["--no-wait", "--ttl=2s"][..], &["--wait=1s"]] {
+            let line = [options, &["--", "true"]].concat();
+            assert_eq!(place.start(&line).code().await, Some(69), "{line:?}");
+        }
     }
-    assert!(!place.ns.folder().join("ran").exists());
-}
 
-#[tokio::test]
-async fn without_a_role_the_first_problem_in_the_log_is_the_permission_for_the_lock() {
-    let mut place = Place::new("run-no-role").await;
-    place.ns.kubeconfig = place.ns.folder().join("nobody");
-    let plane = ControlPlane::shared().await;
-    plane
-        .write_kubeconfig_for_user(&place.ns.kubeconfig, "nobody", &[])
-        .unwrap();
-    let mut run = place.start(&[&steady_ttl(), "--", "true"]);
-    assert_eq!(run.code().await, Some(69));
-    let said = run.stderr();
-    let first = said
-        .lines()
-        .find(|line| line.contains("cannot") || line.contains("WARN"))
-        .unwrap();
-    assert!(
-        first.contains("missing permission") && !first.contains("transfer"),
-        "{said}"
-    );
-}
+    #[tokio::test]
+    async fn without_permission_or_with_expired_credentials_it_says_so() {
+        let mut place = Place::new("run-refused").await;
+        let nobody = place.ns.folder().join("nobody");
+        let plane = ControlPlane::shared().await;
+        plane.write_kubeconfig_for_user(&nobody, "nobody", &[]).unwrap();
+        let expired = place.ns.folder().join("expired");
+        let text = std::fs::read_to_string(&place.ns.kubeconfig).unwrap();
+        let mut config: serde_json::Value = serde_saphyr::from_str(&text).unwrap();
+        config["users"][0]["user"] = json!({"token": "expired"});
+        std::fs::write(&expired, config.to_string()).unwrap();
+        let runs = [
+            (nobody, "missing permission"),
+            (expired, "rejected this program's credentials"),
+        ]
+        .map(|(kubeconfig, says)| {
+            place.ns.kubeconfig = kubeconfig;
+            (
+                place.start(&["--no-wait", &steady_ttl(), "--", "touch", "ran"]),
+                says,
+            )
+        });
+        for (mut run, says) in runs {
+            assert_eq!(run.code().await, Some(69));
+            let said = run.stderr();
+            assert!(said.contains(says), "{said}");
+        }
+        assert!(!place.ns.folder().join("ran").exists());
+    }
 
-#[tokio::test]
-async fn a_refusal_is_named_among_closed_connections() {
-    let check = async |wait: &str, closed_before| {
-        let mut place = Place::new("run-closed").await;
-        let proxy = place.ns.behind_proxy();
-        refuse_once(&proxy, Match::get(place.ns.path("orders")), closed_before);
-        let mut run = place.start(&[wait, &steady_ttl(), "--", "true"]);
+    #[tokio::test]
+    async fn without_a_role_the_first_problem_in_the_log_is_the_permission_for_the_lock() {
+        let mut place = Place::new("run-no-role").await;
+        place.ns.kubeconfig = place.ns.folder().join("nobody");
+        let plane = ControlPlane::shared().await;
+        plane
+            .write_kubeconfig_for_user(&place.ns.kubeconfig, "nobody", &[])
+            .unwrap();
+        let mut run = place.start(&[&steady_ttl(), "--", "true"]);
         assert_eq!(run.code().await, Some(69));
         let said = run.stderr();
+        let first = said
+            .lines()
+            .find(|line| line.contains("cannot") || line.contains("WARN"))
+            .unwrap();
         assert!(
-            said.contains("cannot lead orders: the API server rejected"),
+            first.contains("missing permission") && !first.contains("transfer"),
             "{said}"
         );
-    };
-    // The only refusal must arrive before its request times out, and before the wait ends.
-    let wait = format!("--wait={STEADY_TTL}s");
-    tokio::join!(check("--no-wait", 0), check("--no-wait", 2), check(&wait, 1));
+    }
+
+    #[tokio::test]
+    async fn a_refusal_is_named_among_closed_connections() {
+        let check = async |wait: &str, closed_before| {
+            let mut place = Place::new("run-closed").await;
+            let proxy = place.ns.behind_proxy();
+            refuse_once(&proxy, Match::get(place.ns.path("orders")), closed_before);
+            let mut run = place.start(&[wait, &steady_ttl(), "--", "true"]);
+            assert_eq!(run.code().await, Some(69));
+            let said = run.stderr();
+            assert!(
+                said.contains("cannot lead orders: the API server rejected"),
+                "{said}"
+            );
+        };
+        // The only refusal must arrive before its request times out, and before the wait ends.
+        let wait = format!("--wait={STEADY_TTL}s");
+        tokio::join!(check("--no-wait", 0), check("--no-wait", 2), check(&wait, 1));
+    }
 }

@@ -68,15 +68,19 @@ async fn the_debug_log_says_how_long_a_stalled_command_waits() {
     run.logs("other replicas get a head start of 5.0s").await;
 }
 
-#[tokio::test]
-async fn the_debug_log_shows_no_success_for_a_reply_whose_body_does_not_arrive() {
-    let mut place = Place::new("run-log-body").await;
-    granted(&place.ns.locks(), "orders", "other", secs(3600)).await;
-    let proxy = place.ns.behind_proxy();
-    proxy.rule(Match::any(), Fault::SlowBody(Duration::from_secs(3600)));
-    let run = place.script(&["--ttl=4s", "--log=debug", "--log-format=json"], "true");
-    run.logs("cannot lead yet").await;
-    let events = run.events();
-    let request = events.iter().find(|line| line["operation"] == "GET");
-    assert_ne!(request.unwrap()["result"], "200 OK", "{}", run.stderr());
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_debug_log_shows_no_success_for_a_reply_whose_body_does_not_arrive() {
+        let mut place = Place::new("run-log-body").await;
+        granted(&place.ns.locks(), "orders", "other", secs(3600)).await;
+        let proxy = place.ns.behind_proxy();
+        proxy.rule(Match::any(), Fault::SlowBody(Duration::from_secs(3600)));
+        let run = place.script(&["--ttl=4s", "--log=debug", "--log-format=json"], "true");
+        run.logs("cannot lead yet").await;
+        let events = run.events();
+        let request = events.iter().find(|line| line["operation"] == "GET");
+        assert_ne!(request.unwrap()["result"], "200 OK", "{}", run.stderr());
+    }
 }

@@ -20,38 +20,6 @@ async fn each_failed_run_counts_until_one_succeeds() {
 }
 
 #[tokio::test]
-async fn with_restart_the_failures_show_in_the_lock_and_in_the_metrics() {
-    let place = Place::new("run-outcome-restart").await;
-    let script = "echo >> starts; [ $(wc -l < starts) -le 2 ] && exit 3; exec sleep 600";
-    let run = place.script(&[&["--restart"], &METRICS[..]].concat(), script);
-    place.written("starts", 3).await;
-    assert_eq!(
-        place.work().await,
-        json!({"failures": 2, "failure": "exit code 3"})
-    );
-    let status = output(&mut place.ns.command(&["status", "-o=wide"]))
-        .await
-        .success();
-    assert!(
-        status.contains("Failing") && status.contains("exit code 3"),
-        "{status}"
-    );
-    counts(&run, "command_failures_total", 2).await;
-    counts(&run, "leadership_lost_total", 0).await;
-}
-
-#[tokio::test]
-async fn a_worker_that_exits_with_0_at_each_start_finishes_no_run_unless_it_has_a_minimum_hold() {
-    for (hold, finished) in [("--min-hold=0s", None), ("--min-hold=1s", Some(1))] {
-        let place = Place::new("run-outcome-exits").await;
-        let script = "echo >> starts; [ $(wc -l < starts) = 1 ] || exec sleep 600";
-        let _run = place.script(&["--restart", hold], script);
-        place.written("starts", 2).await;
-        assert_eq!(place.work().await["finished"].as_u64(), finished);
-    }
-}
-
-#[tokio::test]
 async fn a_kill_is_told_from_an_exit_code_and_from_a_command_that_does_not_start() {
     let place = Place::new("run-outcome-causes").await;
     place.write("no-program", "");
@@ -150,4 +118,40 @@ async fn a_script_that_leaves_work_in_the_background_has_not_finished() {
         assert_eq!(place.work().await["outcome"], "finished", "{script}");
     }
     assert_eq!(place.text("uploaded"), "\n");
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn with_restart_the_failures_show_in_the_lock_and_in_the_metrics() {
+        let place = Place::new("run-outcome-restart").await;
+        let script = "echo >> starts; [ $(wc -l < starts) -le 2 ] && exit 3; exec sleep 600";
+        let run = place.script(&[&["--restart"], &METRICS[..]].concat(), script);
+        place.written("starts", 3).await;
+        assert_eq!(
+            place.work().await,
+            json!({"failures": 2, "failure": "exit code 3"})
+        );
+        let status = output(&mut place.ns.command(&["status", "-o=wide"]))
+            .await
+            .success();
+        assert!(
+            status.contains("Failing") && status.contains("exit code 3"),
+            "{status}"
+        );
+        counts(&run, "command_failures_total", 2).await;
+        counts(&run, "leadership_lost_total", 0).await;
+    }
+
+    #[tokio::test]
+    async fn a_worker_that_exits_with_0_at_each_start_finishes_no_run_unless_it_has_a_minimum_hold() {
+        for (hold, finished) in [("--min-hold=0s", None), ("--min-hold=1s", Some(1))] {
+            let place = Place::new("run-outcome-exits").await;
+            let script = "echo >> starts; [ $(wc -l < starts) = 1 ] || exec sleep 600";
+            let _run = place.script(&["--restart", hold], script);
+            place.written("starts", 2).await;
+            assert_eq!(place.work().await["finished"].as_u64(), finished);
+        }
+    }
 }

@@ -88,24 +88,6 @@ async fn nothing_outlives_a_lock_that_somebody_took_away() {
 }
 
 #[tokio::test]
-async fn nothing_outlives_the_lock_if_leasewarden_itself_is_killed_or_stopped() {
-    let place = Place::new("run-killed").await;
-    for signal in [Signal::KILL, Signal::STOP] {
-        let mut run = place.script(&[&steady_ttl()], STUBBORN);
-        let old = place.stubborn().await;
-        run.signal(signal);
-        place.takes_over(&old).await.release().await;
-        if signal == Signal::STOP {
-            run.signal(Signal::CONT);
-            assert_eq!(run.code().await, Some(76));
-        } else {
-            assert_eq!(run.ends().await.signal(), Some(9));
-        }
-        place.forget_stubborn();
-    }
-}
-
-#[tokio::test]
 async fn nothing_outlives_the_lock_if_the_supervisor_is_killed_or_stopped() {
     let place = Place::new("run-supervisor").await;
     for signal in [Signal::KILL, Signal::STOP] {
@@ -121,40 +103,6 @@ async fn nothing_outlives_the_lock_if_the_supervisor_is_killed_or_stopped() {
         assert_eq!(code, Some(if signal == Signal::STOP { 76 } else { 137 }));
         place.forget_stubborn();
         place.ns.delete("orders").await;
-    }
-}
-
-#[tokio::test]
-async fn nothing_outlives_the_lock_if_leasewarden_is_killed_while_it_kills_the_command() {
-    for has_killed_the_supervisor in [true, false] {
-        let place = Place::new("run-killed-late").await;
-        let source = concat!(
-            env!("CARGO_MANIFEST_DIR"),
-            "/tests/integration/run/dies_after_kill.c"
-        );
-        let library = place.ns.folder().join("dies_after_kill.so");
-        output(
-            command("cc")
-                .args(["-shared", "-fPIC", source, "-o"])
-                .arg(&library),
-        )
-        .await
-        .success();
-        let mut run = place.command(&["--ttl=60s", "--grace-period=1s", "--", "sh", "-c", STUBBORN]);
-        let mut run = Process::start(run.env("LD_PRELOAD", library));
-        let old = place.stubborn().await;
-        let supervisor = supervisor_of(&run).await.to_string();
-        let last = if has_killed_the_supervisor {
-            &supervisor
-        } else {
-            &old[0]
-        };
-        place.write("last-kill", &format!("{} {last}", run.id()));
-        place.is_taken_away().await;
-        assert_eq!(run.ends().await.signal(), Some(9));
-        for pid in &old {
-            is_gone(pid).await;
-        }
     }
 }
 
@@ -268,5 +216,61 @@ async fn if_run_dies_and_standbys_must_wait_the_command_gets_its_grace_period() 
         run.signal(Signal::KILL);
         place.shows("log", "finished").await;
         is_gone(&child).await;
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn nothing_outlives_the_lock_if_leasewarden_itself_is_killed_or_stopped() {
+        let place = Place::new("run-killed").await;
+        for signal in [Signal::KILL, Signal::STOP] {
+            let mut run = place.script(&[&steady_ttl()], STUBBORN);
+            let old = place.stubborn().await;
+            run.signal(signal);
+            place.takes_over(&old).await.release().await;
+            if signal == Signal::STOP {
+                run.signal(Signal::CONT);
+                assert_eq!(run.code().await, Some(76));
+            } else {
+                assert_eq!(run.ends().await.signal(), Some(9));
+            }
+            place.forget_stubborn();
+        }
+    }
+
+    #[tokio::test]
+    async fn nothing_outlives_the_lock_if_leasewarden_is_killed_while_it_kills_the_command() {
+        for has_killed_the_supervisor in [true, false] {
+            let place = Place::new("run-killed-late").await;
+            let source = concat!(
+                env!("CARGO_MANIFEST_DIR"),
+                "/tests/integration/run/dies_after_kill.c"
+            );
+            let library = place.ns.folder().join("dies_after_kill.so");
+            output(
+                command("cc")
+                    .args(["-shared", "-fPIC", source, "-o"])
+                    .arg(&library),
+            )
+            .await
+            .success();
+            let mut run = place.command(&["--ttl=60s", "--grace-period=1s", "--", "sh", "-c", STUBBORN]);
+            let mut run = Process::start(run.env("LD_PRELOAD", library));
+            let old = place.stubborn().await;
+            let supervisor = supervisor_of(&run).await.to_string();
+            let last = if has_killed_the_supervisor {
+                &supervisor
+            } else {
+                &old[0]
+            };
+            place.write("last-kill", &format!("{} {last}", run.id()));
+            place.is_taken_away().await;
+            assert_eq!(run.ends().await.signal(), Some(9));
+            for pid in &old {
+                is_gone(pid).await;
+            }
+        }
     }
 }

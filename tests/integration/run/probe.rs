@@ -117,28 +117,32 @@ async fn a_server_with_a_certificate_of_its_own_is_probed_without_a_warning() {
     );
 }
 
-#[tokio::test]
-async fn at_a_stall_the_log_has_the_last_error_of_the_probe_and_no_password() {
-    let check = async |answer: Option<Option<&'static str>>, error: &str| {
-        let place = Place::new("run-probe-fails").await;
-        let (socket, address) = port();
-        let _closed = match answer {
-            Some(answer) => Err(serve(socket.listen(8).unwrap(), answer)),
-            None => Ok(socket),
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn at_a_stall_the_log_has_the_last_error_of_the_probe_and_no_password() {
+        let check = async |answer: Option<Option<&'static str>>, error: &str| {
+            let place = Place::new("run-probe-fails").await;
+            let (socket, address) = port();
+            let _closed = match answer {
+                Some(answer) => Err(serve(socket.listen(8).unwrap(), answer)),
+                None => Ok(socket),
+            };
+            // A probe times out after half of this. If a standstill of the machine outlasted that, it would change the last error.
+            let mut run = place.command(&["--watchdog=10s", "--", "sleep", "600"]);
+            let said = output(run.env("LEASEWARDEN_PROBE", format!("http://me:secret@{address}/"))).await;
+            assert!(said.stderr.contains("The last probe failed: "), "{said}");
+            assert!(!said.stderr.contains("secret"), "{said}");
+            said.assert(124, error);
+            assert_eq!(place.work().await["failure"], "stalled: no progress for 10s");
         };
-        // A probe times out after half of this. If a standstill of the machine outlasted that, it would change the last error.
-        let mut run = place.command(&["--watchdog=10s", "--", "sleep", "600"]);
-        let said = output(run.env("LEASEWARDEN_PROBE", format!("http://me:secret@{address}/"))).await;
-        assert!(said.stderr.contains("The last probe failed: "), "{said}");
-        assert!(!said.stderr.contains("secret"), "{said}");
-        said.assert(124, error);
-        assert_eq!(place.work().await["failure"], "stalled: no progress for 10s");
-    };
-    tokio::join!(
-        check(None, "Connection refused"),
-        check(Some(None), "no answer within 5s"),
-        check(Some(Some(WITHOUT_ITS_BODY)), "no answer within 5s"),
-        check(Some(Some("500 Oops")), "500 Internal Server Error"),
-        check(Some(Some("302 Found")), "Redirects are not followed"),
-    );
+        tokio::join!(
+            check(None, "Connection refused"),
+            check(Some(None), "no answer within 5s"),
+            check(Some(Some(WITHOUT_ITS_BODY)), "no answer within 5s"),
+            check(Some(Some("500 Oops")), "500 Internal Server Error"),
+            check(Some(Some("302 Found")), "Redirects are not followed"),
+        );
+    }
 }

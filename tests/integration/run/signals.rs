@@ -57,34 +57,6 @@ const ENDS: [(Signal, i32); 4] = [
 ];
 
 #[tokio::test]
-async fn a_signal_at_any_moment_leaves_neither_a_process_nor_a_lock() {
-    let mut place = Place::new("run-any-moment").await;
-    for (moment, (signal, code)) in (0..24).zip(ENDS.into_iter().cycle()) {
-        let mut run = place.script(&["--ttl=1h"], "echo $$ >> pids; exec sleep 600");
-        tokio::time::sleep(Duration::from_millis(moment * 15)).await;
-        let (status, standstill) = notice_standstill(run.ends_after(signal)).await;
-        // Before it handles signals, it ends as any program does.
-        assert!(
-            status.signal() == Some(code - 128) || status.code() == Some(code),
-            "{status}"
-        );
-        for pid in place.text("pids").lines() {
-            assert!(!is_alive(pid), "{pid}");
-        }
-        // A standby waits only 2 s for the release of a lock that it was just acquiring. Then it leaves that lock to expire.
-        let is_held = place.ns.is_held("orders").await;
-        assert!(
-            !is_held || standstill.excuses("the lock was not released"),
-            "after {moment}"
-        );
-        if standstill.has_happened() {
-            // Even if the lock is free now, an abandoned acquisition may still arrive, and would fail the next round.
-            place = Place::new("run-any-moment").await;
-        }
-    }
-}
-
-#[tokio::test]
 async fn a_second_signal_reaches_a_command_that_is_ending() {
     let place = Place::new("run-second-signal").await;
     for (signal, code) in ENDS {
@@ -117,27 +89,6 @@ async fn a_command_may_close_its_files_or_stop_itself() {
 }
 
 #[tokio::test]
-async fn a_sigquit_that_the_command_survives_changes_nothing() {
-    let place = Place::new("run-thread-dump").await;
-    let script = "trap 'echo >> dumps' QUIT; echo $$ >> starts; while :; do sleep 0.05; done";
-    let mut run = place.script(&["--restart"], script);
-    let dump = async |count: usize| {
-        let pid = place.written("starts", count).await.remove(count - 1);
-        run.signal(Signal::QUIT);
-        place.written("dumps", count).await;
-        pid
-    };
-    let crashes = dump(1).await;
-    output(Command::new("sh").args(["-c", "kill -KILL $0", &crashes]))
-        .await
-        .success();
-    dump(2).await;
-    let pause = ["pause", "orders", "--reason=why", "--timeout=10m"];
-    output(&mut place.ns.command(&pause)).await.success();
-    assert!(run.is_running());
-}
-
-#[tokio::test]
 async fn a_clean_exit_soon_after_sigquit_or_sighup_ends_a_service_and_interrupts_a_job() {
     for (option, signal, code, outcome) in [
         ("--restart", Signal::QUIT, 0, "stopped"),
@@ -154,5 +105,58 @@ async fn a_clean_exit_soon_after_sigquit_or_sighup_ends_a_service_and_interrupts
         place.written("began", 1).await;
         assert_eq!(run.ends_after(signal).await.code(), Some(code));
         assert_eq!(place.work().await["outcome"], outcome);
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_signal_at_any_moment_leaves_neither_a_process_nor_a_lock() {
+        let mut place = Place::new("run-any-moment").await;
+        for (moment, (signal, code)) in (0..24).zip(ENDS.into_iter().cycle()) {
+            let mut run = place.script(&["--ttl=1h"], "echo $$ >> pids; exec sleep 600");
+            tokio::time::sleep(Duration::from_millis(moment * 15)).await;
+            let (status, standstill) = notice_standstill(run.ends_after(signal)).await;
+            // Before it handles signals, it ends as any program does.
+            assert!(
+                status.signal() == Some(code - 128) || status.code() == Some(code),
+                "{status}"
+            );
+            for pid in place.text("pids").lines() {
+                assert!(!is_alive(pid), "{pid}");
+            }
+            // A standby waits only 2 s for the release of a lock that it was just acquiring. Then it leaves that lock to expire.
+            let is_held = place.ns.is_held("orders").await;
+            assert!(
+                !is_held || standstill.excuses("the lock was not released"),
+                "after {moment}"
+            );
+            if standstill.has_happened() {
+                // Even if the lock is free now, an abandoned acquisition may still arrive, and would fail the next round.
+                place = Place::new("run-any-moment").await;
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn a_sigquit_that_the_command_survives_changes_nothing() {
+        let place = Place::new("run-thread-dump").await;
+        let script = "trap 'echo >> dumps' QUIT; echo $$ >> starts; while :; do sleep 0.05; done";
+        let mut run = place.script(&["--restart"], script);
+        let dump = async |count: usize| {
+            let pid = place.written("starts", count).await.remove(count - 1);
+            run.signal(Signal::QUIT);
+            place.written("dumps", count).await;
+            pid
+        };
+        let crashes = dump(1).await;
+        output(Command::new("sh").args(["-c", "kill -KILL $0", &crashes]))
+            .await
+            .success();
+        dump(2).await;
+        let pause = ["pause", "orders", "--reason=why", "--timeout=10m"];
+        output(&mut place.ns.command(&pause)).await.success();
+        assert!(run.is_running());
     }
 }

@@ -36,17 +36,6 @@ async fn after_a_requested_stop_a_worker_gets_one_sigterm_and_all_the_time_it_ne
 }
 
 #[tokio::test]
-async fn a_worker_that_takes_its_time_does_not_outlive_the_lock() {
-    let place = Place::new("run-drain-lost").await;
-    let (mut run, recorder) = stop_shell(&place, &[&steady_ttl()]).await;
-    // Now nobody renews, and only the supervisor can end the worker.
-    run.signal(Signal::STOP);
-    let _next = place.takes_over(&recorder.pids().await).await;
-    run.signal(Signal::CONT);
-    assert_eq!(run.code().await, Some(76));
-}
-
-#[tokio::test]
 async fn without_a_requested_stop_what_is_left_is_killed_and_the_log_says_so() {
     let place = Place::new("run-leftovers").await;
     // The code of SIGINT, but nobody has sent one.
@@ -61,22 +50,37 @@ async fn without_a_requested_stop_what_is_left_is_killed_and_the_log_says_so() {
     }
 }
 
-#[tokio::test]
-async fn after_sigterm_a_release_that_is_denied_is_not_repeated_for_the_whole_ttl() {
-    for (code, reason) in [
-        (StatusCode::UNAUTHORIZED, "Unauthorized"),
-        (StatusCode::FORBIDDEN, "Forbidden"),
-    ] {
-        let mut place = Place::new("run-denied").await;
-        let proxy = place.ns.behind_proxy();
-        let mut run = place.script(&["--ttl=1h"], "echo $$ > pid; exec sleep 600");
-        place.written("pid", 1).await;
-        proxy.rule(
-            Match::put(place.ns.path("orders")),
-            Fault::Respond(Canned::status(code, reason)),
-        );
-        run.ends_after(Signal::TERM).await;
-        run.logs("could not release the lock").await;
-        assert!(place.ns.is_held("orders").await);
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_worker_that_takes_its_time_does_not_outlive_the_lock() {
+        let place = Place::new("run-drain-lost").await;
+        let (mut run, recorder) = stop_shell(&place, &[&steady_ttl()]).await;
+        // Now nobody renews, and only the supervisor can end the worker.
+        run.signal(Signal::STOP);
+        let _next = place.takes_over(&recorder.pids().await).await;
+        run.signal(Signal::CONT);
+        assert_eq!(run.code().await, Some(76));
+    }
+
+    #[tokio::test]
+    async fn after_sigterm_a_release_that_is_denied_is_not_repeated_for_the_whole_ttl() {
+        for (code, reason) in [
+            (StatusCode::UNAUTHORIZED, "Unauthorized"),
+            (StatusCode::FORBIDDEN, "Forbidden"),
+        ] {
+            let mut place = Place::new("run-denied").await;
+            let proxy = place.ns.behind_proxy();
+            let mut run = place.script(&["--ttl=1h"], "echo $$ > pid; exec sleep 600");
+            place.written("pid", 1).await;
+            proxy.rule(
+                Match::put(place.ns.path("orders")),
+                Fault::Respond(Canned::status(code, reason)),
+            );
+            run.ends_after(Signal::TERM).await;
+            run.logs("could not release the lock").await;
+            assert!(place.ns.is_held("orders").await);
+        }
     }
 }

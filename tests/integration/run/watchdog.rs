@@ -66,60 +66,6 @@ async fn a_frozen_command_and_its_children_are_gone_before_a_standby_works() {
 }
 
 #[tokio::test]
-async fn the_watchdog_also_works_with_a_lock_in_a_file() {
-    let place = Place::new("run-frozen-local").await;
-    a_standby_replaces_a_frozen_command(&place, &["--store=local:locks.db"]).await;
-}
-
-#[tokio::test]
-async fn without_any_progress_it_limits_the_time_of_a_job_which_may_clean_up() {
-    let place = Place::new("run-limit").await;
-    let script =
-        "trap 'echo > cleaned; exit 0' TERM; echo $LEASEWARDEN_PROGRESS_FILE > file; sleep 600 & wait";
-    let mut run = place.command(&["--ttl=1h", "--crash-takeover", "--", "sh", "-c", script]);
-    let said = output(run.env("LEASEWARDEN_WATCHDOG", "6s")).await;
-    assert_eq!(said.code(), Some(124), "{said}");
-    assert!(!said.stderr.contains("could not renew"), "{said}");
-    assert_eq!(place.text("cleaned"), "\n");
-    assert!(place.ns.is_free("orders").await);
-    let work = place.work().await;
-    assert!(work["outcome"] == "stalled" && work["failures"] == 1, "{work}");
-    assert_eq!(work["failure"], "stalled: no progress for 6s");
-}
-
-#[tokio::test]
-async fn a_supervisor_that_is_frozen_with_the_command_is_ended_too() {
-    let place = Place::new("run-frozen-both").await;
-    let options = ["--ttl=1h", "--grace-period=200ms", WATCHDOG];
-    let mut run = place.script(&options, "echo $$ > pid; kill -STOP $PPID; exec sleep 600");
-    assert_eq!(run.code().await, Some(124));
-    assert!(!is_alive(place.text("pid")));
-    assert!(place.ns.is_free("orders").await);
-}
-
-#[tokio::test]
-async fn with_restart_a_stalled_instance_leads_again_after_the_others_and_has_lost_no_lock() {
-    let place = Place::new("run-stall-restart").await;
-    let script =
-        format!("echo first >> log; until [ -e hang ]; do {TOUCH}; sleep 0.1; done; rm hang; exec sleep 600");
-    let run = place.script(&[&["--restart", WATCHDOG], &METRICS[..]].concat(), &script);
-    place.written("log", 1).await;
-    let standby = place.script(&[], "echo standby >> log");
-    standby.logs("standing by").await;
-    place.write("hang", "");
-    assert_eq!(place.written("log", 3).await, ["first", "standby", "first"]);
-    run.logs("again after standbys have had their turn").await;
-    for (metric, value) in [
-        ("command_stalls_total", 1),
-        ("command_failures_total", 0),
-        ("leadership_lost_total", 0),
-        ("stream_leader", 1),
-    ] {
-        counts(&run, metric, value).await;
-    }
-}
-
-#[tokio::test]
 async fn any_change_of_the_file_counts_as_progress() {
     let check = async |step: &str, temporary: &str| {
         let place = Place::new("run-slow").await;
@@ -205,29 +151,6 @@ async fn ignores_a_pause(place: &Place, options: &[&str]) -> (Process, Process) 
 }
 
 #[tokio::test]
-async fn a_command_that_blocks_a_move_is_reported_and_keeps_its_lock() {
-    let place = Place::new("run-blocks").await;
-    let (mut run, _pause) = ignores_a_pause(&place, &[&steady_ttl()]).await;
-    let work = place.reports(|work| work["problem"].is_string()).await;
-    assert!(
-        work["problem"]
-            .to_string()
-            .contains("neither ends nor shows progress")
-    );
-    run.logs("It keeps the lock until the work ends").await;
-    assert!(run.is_running());
-}
-
-#[tokio::test]
-async fn a_watchdog_ends_a_command_that_blocks_a_move() {
-    let place = Place::new("run-blocks-watchdog").await;
-    let (mut run, mut pause) = ignores_a_pause(&place, &["--grace-period=200ms", WATCHDOG]).await;
-    assert_eq!(run.code().await, Some(124));
-    pause.output().await.success();
-    assert_eq!(place.work().await["failure"], "stalled: no progress for 6s");
-}
-
-#[tokio::test]
 async fn bad_input_is_refused_before_any_lock_is_touched() {
     let place = Place::new("run-watchdog-usage").await;
     let table: [(&[&str], &str); 7] = [
@@ -248,4 +171,86 @@ async fn bad_input_is_refused_before_any_lock_is_touched() {
         said.assert(64, says);
     }
     assert_eq!(place.ns.lease_if_any("orders").await, None);
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_watchdog_also_works_with_a_lock_in_a_file() {
+        let place = Place::new("run-frozen-local").await;
+        a_standby_replaces_a_frozen_command(&place, &["--store=local:locks.db"]).await;
+    }
+
+    #[tokio::test]
+    async fn without_any_progress_it_limits_the_time_of_a_job_which_may_clean_up() {
+        let place = Place::new("run-limit").await;
+        let script =
+            "trap 'echo > cleaned; exit 0' TERM; echo $LEASEWARDEN_PROGRESS_FILE > file; sleep 600 & wait";
+        let mut run = place.command(&["--ttl=1h", "--crash-takeover", "--", "sh", "-c", script]);
+        let said = output(run.env("LEASEWARDEN_WATCHDOG", "6s")).await;
+        assert_eq!(said.code(), Some(124), "{said}");
+        assert!(!said.stderr.contains("could not renew"), "{said}");
+        assert_eq!(place.text("cleaned"), "\n");
+        assert!(place.ns.is_free("orders").await);
+        let work = place.work().await;
+        assert!(work["outcome"] == "stalled" && work["failures"] == 1, "{work}");
+        assert_eq!(work["failure"], "stalled: no progress for 6s");
+    }
+
+    #[tokio::test]
+    async fn a_supervisor_that_is_frozen_with_the_command_is_ended_too() {
+        let place = Place::new("run-frozen-both").await;
+        let options = ["--ttl=1h", "--grace-period=200ms", WATCHDOG];
+        let mut run = place.script(&options, "echo $$ > pid; kill -STOP $PPID; exec sleep 600");
+        assert_eq!(run.code().await, Some(124));
+        assert!(!is_alive(place.text("pid")));
+        assert!(place.ns.is_free("orders").await);
+    }
+
+    #[tokio::test]
+    async fn with_restart_a_stalled_instance_leads_again_after_the_others_and_has_lost_no_lock() {
+        let place = Place::new("run-stall-restart").await;
+        let script = format!(
+            "echo first >> log; until [ -e hang ]; do {TOUCH}; sleep 0.1; done; rm hang; exec sleep 600"
+        );
+        let run = place.script(&[&["--restart", WATCHDOG], &METRICS[..]].concat(), &script);
+        place.written("log", 1).await;
+        let standby = place.script(&[], "echo standby >> log");
+        standby.logs("standing by").await;
+        place.write("hang", "");
+        assert_eq!(place.written("log", 3).await, ["first", "standby", "first"]);
+        run.logs("again after standbys have had their turn").await;
+        for (metric, value) in [
+            ("command_stalls_total", 1),
+            ("command_failures_total", 0),
+            ("leadership_lost_total", 0),
+            ("stream_leader", 1),
+        ] {
+            counts(&run, metric, value).await;
+        }
+    }
+
+    #[tokio::test]
+    async fn a_command_that_blocks_a_move_is_reported_and_keeps_its_lock() {
+        let place = Place::new("run-blocks").await;
+        let (mut run, _pause) = ignores_a_pause(&place, &[&steady_ttl()]).await;
+        let work = place.reports(|work| work["problem"].is_string()).await;
+        assert!(
+            work["problem"]
+                .to_string()
+                .contains("neither ends nor shows progress")
+        );
+        run.logs("It keeps the lock until the work ends").await;
+        assert!(run.is_running());
+    }
+
+    #[tokio::test]
+    async fn a_watchdog_ends_a_command_that_blocks_a_move() {
+        let place = Place::new("run-blocks-watchdog").await;
+        let (mut run, mut pause) = ignores_a_pause(&place, &["--grace-period=200ms", WATCHDOG]).await;
+        assert_eq!(run.code().await, Some(124));
+        pause.output().await.success();
+        assert_eq!(place.work().await["failure"], "stalled: no progress for 6s");
+    }
 }

@@ -127,50 +127,6 @@ fn address_of(plane: &ControlPlane) -> SocketAddr {
     url.authority().unwrap().as_str().parse().unwrap()
 }
 
-#[tokio::test]
-async fn scenario_03_frozen_http2_connections_delay_neither_a_renewal_nor_the_news_of_a_release() {
-    let ns = Namespace::new("frozen").await;
-    let wire = Wire::new(address_of(ControlPlane::shared().await)).await;
-    let config = wire.config(ns.config.clone());
-
-    // If a pause has delayed the last reply, only the second hedge gets a new connection, and the next pause can delay that hedge.
-    let leader = Replica::of("renewed", ns.locks_with(config.clone()), "a", 15);
-    let renewed = leader.leads().await;
-    // The test is over long before this TTL.
-    let released = Replica::new(ns.locks(), "a", 3600).leads().await;
-    let standby = Replica::new(ns.locks_with(config), "b", 3600).stands_by().await;
-    wire.freeze.send_replace(());
-    leader.renews(2).await;
-    assert!(renewed.is_valid());
-    released.release().await;
-    drop(standby.leads().await);
-}
-
-/// linkerd/linkerd2#12469: the controller's watches die in silence too, and kube needs minutes to notice that.
-#[tokio::test]
-async fn a_standby_whose_connections_froze_gets_a_new_controller() {
-    let ns = Namespace::new("frozen-standby").await;
-    let wire = Wire::new(address_of(ControlPlane::shared().await)).await;
-    let leader = Replica::new(ns.locks(), "a", 15);
-    let _held = leader.leads().await;
-    let locks = ns.locks_with(wire.config(ns.config.clone()));
-    let election = LeaderElector::new(locks).campaign("orders").unwrap();
-    let (count, starts) = watch::channel(0);
-    tokio::spawn(election.run_until_shutdown(move || {
-        count.send_modify(|count| *count += 1);
-        std::future::pending()
-    }));
-    eventually("it stands by", async || {
-        matches!(*election.leader().borrow(), Leader::Other(_))
-    })
-    .await;
-    // By then, the watch is open.
-    leader.renews(1).await;
-    let before = *starts.borrow();
-    wire.freeze.send_replace(());
-    eventually("a new controller", async || *starts.borrow() > before).await;
-}
-
 /// Two API servers with the same Leases. `broken` reaches their etcd through a wire.
 struct TwoServers {
     broken: ControlPlane,
@@ -259,5 +215,49 @@ mod long {
         .await;
         // It would not stop without its etcd.
         servers.broken.kill_apiserver().await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn scenario_03_frozen_http2_connections_delay_neither_a_renewal_nor_the_news_of_a_release() {
+        let ns = Namespace::new("frozen").await;
+        let wire = Wire::new(address_of(ControlPlane::shared().await)).await;
+        let config = wire.config(ns.config.clone());
+
+        // If a pause has delayed the last reply, only the second hedge gets a new connection, and the next pause can delay that hedge.
+        let leader = Replica::of("renewed", ns.locks_with(config.clone()), "a", 15);
+        let renewed = leader.leads().await;
+        // The test is over long before this TTL.
+        let released = Replica::new(ns.locks(), "a", 3600).leads().await;
+        let standby = Replica::new(ns.locks_with(config), "b", 3600).stands_by().await;
+        wire.freeze.send_replace(());
+        leader.renews(2).await;
+        assert!(renewed.is_valid());
+        released.release().await;
+        drop(standby.leads().await);
+    }
+
+    /// linkerd/linkerd2#12469: the controller's watches die in silence too, and kube needs minutes to notice that.
+    #[tokio::test]
+    async fn a_standby_whose_connections_froze_gets_a_new_controller() {
+        let ns = Namespace::new("frozen-standby").await;
+        let wire = Wire::new(address_of(ControlPlane::shared().await)).await;
+        let leader = Replica::new(ns.locks(), "a", 15);
+        let _held = leader.leads().await;
+        let locks = ns.locks_with(wire.config(ns.config.clone()));
+        let election = LeaderElector::new(locks).campaign("orders").unwrap();
+        let (count, starts) = watch::channel(0);
+        tokio::spawn(election.run_until_shutdown(move || {
+            count.send_modify(|count| *count += 1);
+            std::future::pending()
+        }));
+        eventually("it stands by", async || {
+            matches!(*election.leader().borrow(), Leader::Other(_))
+        })
+        .await;
+        // By then, the watch is open.
+        leader.renews(1).await;
+        let before = *starts.borrow();
+        wire.freeze.send_replace(());
+        eventually("a new controller", async || *starts.borrow() > before).await;
     }
 }

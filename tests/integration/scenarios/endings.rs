@@ -90,30 +90,6 @@ async fn scenario_02_a_leader_that_loses_the_lock_and_gets_it_back_has_a_new_tok
 }
 
 #[tokio::test]
-async fn scenario_17_late_renewals_of_a_former_leader_do_not_change_the_lease() {
-    let ns = Namespace::new("deposed").await;
-    let proxy = ns.proxy();
-    let deposed = Replica::new(ns.locks_behind(&proxy), "a", STEADY_TTL)
-        .leads()
-        .await;
-    let held = proxy.rule(Match::put(ns.path("orders")), Fault::Hold);
-    held.wait_fired(1, LIMIT).await.unwrap();
-    let winner = Replica::new(ns.locks(), "b", 600)
-        .competes()
-        .succeeds(&deposed)
-        .await;
-    held.remove();
-    let (late, before) = (held.fired(), ns.lease("orders").await);
-    held.release();
-    eventually("the late renewals were refused", async || {
-        proxy.count(is_conflict) as u64 >= late
-    })
-    .await;
-    assert_eq!(ns.lease("orders").await, before);
-    assert!(winner.is_valid());
-}
-
-#[tokio::test]
 async fn scenario_18_a_standby_that_gives_up_frees_nothing_and_gets_no_event() {
     let ns = Namespace::new("gives-up").await;
     let leadership = Replica::new(ns.locks(), "a", 600).leads().await;
@@ -137,4 +113,32 @@ async fn scenario_18_a_standby_that_gives_up_frees_nothing_and_gets_no_event() {
         ns.lease("orders").await["spec"]["holderIdentity"],
         leadership.instance()
     );
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn scenario_17_late_renewals_of_a_former_leader_do_not_change_the_lease() {
+        let ns = Namespace::new("deposed").await;
+        let proxy = ns.proxy();
+        let deposed = Replica::new(ns.locks_behind(&proxy), "a", STEADY_TTL)
+            .leads()
+            .await;
+        let held = proxy.rule(Match::put(ns.path("orders")), Fault::Hold);
+        held.wait_fired(1, LIMIT).await.unwrap();
+        let winner = Replica::new(ns.locks(), "b", 600)
+            .competes()
+            .succeeds(&deposed)
+            .await;
+        held.remove();
+        let (late, before) = (held.fired(), ns.lease("orders").await);
+        held.release();
+        eventually("the late renewals were refused", async || {
+            proxy.count(is_conflict) as u64 >= late
+        })
+        .await;
+        assert_eq!(ns.lease("orders").await, before);
+        assert!(winner.is_valid());
+    }
 }

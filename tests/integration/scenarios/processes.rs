@@ -167,26 +167,30 @@ fn starve(pid: Pid, ended: &mpsc::Receiver<()>) {
     }
 }
 
-#[tokio::test]
-async fn a_process_that_is_starved_of_cpu_writes_nothing_beside_its_successor_and_leads_again_later() {
-    if is_node(STARVED_TTL).await {
-        return;
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_process_that_is_starved_of_cpu_writes_nothing_beside_its_successor_and_leads_again_later() {
+        if is_node(STARVED_TTL).await {
+            return;
+        }
+        let ns = Namespace::new("starved").await;
+        let node = Node::start(&ns);
+        let old = node.says("write", |_| true).await.token;
+        let (end, ended) = mpsc::channel::<()>();
+        let pid = node.0.pid();
+        let starving = thread::spawn(move || starve(pid, &ended));
+        let successor = Replica::new(ns.locks(), "b", 600).leads().await;
+        let leads = SystemClock.now().since_origin().as_nanos();
+        // The process still runs a little, so it notices the loss by itself.
+        node.says("invalid", |said| said.token == old).await;
+        assert!(successor.is_valid());
+        drop(end);
+        starving.join().unwrap();
+        let token = successor.token().unwrap();
+        successor.release().await;
+        node.says("write", |said| said.token > token).await;
+        node.wrote_nothing(token, u64::try_from(leads).unwrap());
     }
-    let ns = Namespace::new("starved").await;
-    let node = Node::start(&ns);
-    let old = node.says("write", |_| true).await.token;
-    let (end, ended) = mpsc::channel::<()>();
-    let pid = node.0.pid();
-    let starving = thread::spawn(move || starve(pid, &ended));
-    let successor = Replica::new(ns.locks(), "b", 600).leads().await;
-    let leads = SystemClock.now().since_origin().as_nanos();
-    // The process still runs a little, so it notices the loss by itself.
-    node.says("invalid", |said| said.token == old).await;
-    assert!(successor.is_valid());
-    drop(end);
-    starving.join().unwrap();
-    let token = successor.token().unwrap();
-    successor.release().await;
-    node.says("write", |said| said.token > token).await;
-    node.wrote_nothing(token, u64::try_from(leads).unwrap());
 }

@@ -28,26 +28,6 @@ async fn scenario_10_the_lock_is_renewed_until_the_work_ends_and_released_after_
     assert!(standby.leads().await.token() > token);
 }
 
-#[tokio::test]
-async fn scenario_10_work_that_does_not_end_is_cut_off_at_the_deadline_and_frees_nothing_later() {
-    let ns = Namespace::new("cut-off").await;
-    let proxy = ns.proxy();
-    let leadership = Replica::new(ns.locks_behind(&proxy), "a", STEADY_TTL)
-        .leads()
-        .await;
-    let standby = Replica::new(ns.locks(), "b", 600).stands_by().await;
-    proxy.cut_all();
-    let lost = leadership.run(pending::<()>()).await.unwrap_err();
-    assert!(lost.last_error.is_some(), "{lost}");
-    let winner = standby.succeeds(&leadership).await;
-    proxy.restore();
-    leadership.release().await;
-    assert_eq!(
-        ns.lease("orders").await["spec"]["holderIdentity"],
-        winner.instance()
-    );
-}
-
 /// A coordinator that has started the stream `orders` with this work.
 fn started<F>(
     replica: &Replica,
@@ -136,31 +116,55 @@ async fn scenario_20_a_stop_or_shutdown_while_an_acquisition_is_under_way_leaves
     }
 }
 
-#[tokio::test]
-async fn scenario_20_a_late_release_or_renewal_leaves_the_next_leadership_alone() {
-    let renewal = r#""holderIdentity":"a"#;
-    // In an annotation, which is JSON in a JSON string.
-    let release = r#"\"released\":true"#;
-    for body in [renewal, release] {
-        let ns = Namespace::new("late").await;
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn scenario_10_work_that_does_not_end_is_cut_off_at_the_deadline_and_frees_nothing_later() {
+        let ns = Namespace::new("cut-off").await;
         let proxy = ns.proxy();
-        let replica = Replica::new(ns.locks_behind(&proxy), "a", STEADY_TTL);
-        let first = replica.leads().await;
-        let held = proxy.rule(Match::put(ns.path("orders")).body(body).nth(1), Fault::Hold);
-        if body == renewal {
-            held.wait_fired(1, LIMIT).await.unwrap();
+        let leadership = Replica::new(ns.locks_behind(&proxy), "a", STEADY_TTL)
+            .leads()
+            .await;
+        let standby = Replica::new(ns.locks(), "b", 600).stands_by().await;
+        proxy.cut_all();
+        let lost = leadership.run(pending::<()>()).await.unwrap_err();
+        assert!(lost.last_error.is_some(), "{lost}");
+        let winner = standby.succeeds(&leadership).await;
+        proxy.restore();
+        leadership.release().await;
+        assert_eq!(
+            ns.lease("orders").await["spec"]["holderIdentity"],
+            winner.instance()
+        );
+    }
+
+    #[tokio::test]
+    async fn scenario_20_a_late_release_or_renewal_leaves_the_next_leadership_alone() {
+        let renewal = r#""holderIdentity":"a"#;
+        // In an annotation, which is JSON in a JSON string.
+        let release = r#"\"released\":true"#;
+        for body in [renewal, release] {
+            let ns = Namespace::new("late").await;
+            let proxy = ns.proxy();
+            let replica = Replica::new(ns.locks_behind(&proxy), "a", STEADY_TTL);
+            let first = replica.leads().await;
+            let held = proxy.rule(Match::put(ns.path("orders")).body(body).nth(1), Fault::Hold);
+            if body == renewal {
+                held.wait_fired(1, LIMIT).await.unwrap();
+            }
+            let token = first.token();
+            first.release().await;
+            assert_eq!(held.fired(), 1, "{body}");
+            let second = replica.leads().await;
+            assert!(second.token() > token);
+            held.release();
+            eventually("the late write was refused", async || {
+                proxy.count(is_conflict) >= 1
+            })
+            .await;
+            replica.renews(1).await;
+            assert!(second.is_valid());
         }
-        let token = first.token();
-        first.release().await;
-        assert_eq!(held.fired(), 1, "{body}");
-        let second = replica.leads().await;
-        assert!(second.token() > token);
-        held.release();
-        eventually("the late write was refused", async || {
-            proxy.count(is_conflict) >= 1
-        })
-        .await;
-        replica.renews(1).await;
-        assert!(second.is_valid());
     }
 }

@@ -109,43 +109,6 @@ async fn a_job_without_an_outcome_does_not_count_as_finished() {
 }
 
 #[tokio::test]
-async fn a_limited_wait_tells_an_outage_from_another_leader() {
-    let mut ns = Namespace::new("serve-wait").await;
-    let other = Server::start(&ns, &[]).await;
-    let mut leader = other.lead("orders", LONG).await;
-    leader.hears("leading").await;
-    let proxy = ns.behind_proxy();
-    let server = Server::start(&ns, &[]).await;
-    let mut caller = ask(&server, json!({"wait_ms": 500})).await;
-    let ended = caller.hears("ended").await;
-    assert_eq!(ended["code"], "held");
-    let detail = ended["detail"].as_str().unwrap();
-    assert!(
-        detail.contains(r#"the lock "orders" within 500.0ms: held by"#),
-        "{detail}"
-    );
-    drop(proxy);
-    for wait_ms in [0, 500] {
-        let mut caller = ask(&server, json!({"wait_ms": wait_ms, "ttl_ms": 15_000})).await;
-        assert_eq!(caller.hears("ended").await["code"], "unknown");
-    }
-    server
-        .process
-        .logs("a client skips orders, because of an error")
-        .await;
-}
-
-#[tokio::test]
-async fn a_limited_wait_names_a_refusal_among_closed_connections() {
-    let mut ns = Namespace::new("serve-closed").await;
-    let proxy = ns.behind_proxy();
-    let server = Server::start(&ns, &[]).await;
-    refuse_once(&proxy, Match::get(ns.path("orders")), 0);
-    let mut caller = ask(&server, json!({"wait_ms": 0, "ttl_ms": 15_000})).await;
-    assert_eq!(caller.hears("ended").await["code"], "action-required");
-}
-
-#[tokio::test]
 async fn a_wrong_time_is_named() {
     let ns = Namespace::new("serve-times").await;
     let server = Server::start(&ns, &[]).await;
@@ -200,4 +163,45 @@ async fn a_second_signal_ends_the_server_but_does_not_free_the_lock_of_a_job() {
     assert!(server.process.ends_after(Signal::INT).await.success());
     assert_eq!(caller.hears("ended").await["code"], "stopping");
     assert!(!ns.is_free("orders").await);
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_limited_wait_tells_an_outage_from_another_leader() {
+        let mut ns = Namespace::new("serve-wait").await;
+        let other = Server::start(&ns, &[]).await;
+        let mut leader = other.lead("orders", LONG).await;
+        leader.hears("leading").await;
+        let proxy = ns.behind_proxy();
+        let server = Server::start(&ns, &[]).await;
+        let mut caller = ask(&server, json!({"wait_ms": 500})).await;
+        let ended = caller.hears("ended").await;
+        assert_eq!(ended["code"], "held");
+        let detail = ended["detail"].as_str().unwrap();
+        assert!(
+            detail.contains(r#"the lock "orders" within 500.0ms: held by"#),
+            "{detail}"
+        );
+        drop(proxy);
+        for wait_ms in [0, 500] {
+            let mut caller = ask(&server, json!({"wait_ms": wait_ms, "ttl_ms": 15_000})).await;
+            assert_eq!(caller.hears("ended").await["code"], "unknown");
+        }
+        server
+            .process
+            .logs("a client skips orders, because of an error")
+            .await;
+    }
+
+    #[tokio::test]
+    async fn a_limited_wait_names_a_refusal_among_closed_connections() {
+        let mut ns = Namespace::new("serve-closed").await;
+        let proxy = ns.behind_proxy();
+        let server = Server::start(&ns, &[]).await;
+        refuse_once(&proxy, Match::get(ns.path("orders")), 0);
+        let mut caller = ask(&server, json!({"wait_ms": 0, "ttl_ms": 15_000})).await;
+        assert_eq!(caller.hears("ended").await["code"], "action-required");
+    }
 }

@@ -64,25 +64,6 @@ async fn wrong_requests_are_refused_with_a_reason() {
 }
 
 #[tokio::test]
-async fn slow_clients_are_cut_off() {
-    let ns = Namespace::new("http-slow").await;
-    let server = Server::start(&ns, &[]).await;
-    let head = "POST /v1/streams/orders/acquire HTTP/1.1\r\nHost: test\r\nConnection: close\r\n";
-    let body = format!("{head}Content-Length: 100\r\n\r\n{{\"instance\":");
-    let cut_off = async |start: &str| {
-        let mut connection = TcpStream::connect(&server.address).await.unwrap();
-        connection.write_all(start.as_bytes()).await.unwrap();
-        let mut reply = String::new();
-        within("it closes the connection", connection.read_to_string(&mut reply))
-            .await
-            .map(|_| reply)
-    };
-    let (slow_body, _) = tokio::join!(cut_off(&body), cut_off(head));
-    let reply = slow_body.unwrap();
-    assert!(reply.starts_with("HTTP/1.1 408 "), "{reply}");
-}
-
-#[tokio::test]
 async fn headers_are_refused_as_soon_as_they_reach_32_kib() {
     let ns = Namespace::new("http-headers").await;
     let server = Server::start(&ns, &[]).await;
@@ -219,5 +200,28 @@ async fn a_socket_serves_and_is_used_again_after_a_crash() {
         let reply = read.try_send_to(&path).await.unwrap();
         assert_eq!(reply.status, 200, "{reply:?}");
         server.process.ends_after(Signal::KILL).await;
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn slow_clients_are_cut_off() {
+        let ns = Namespace::new("http-slow").await;
+        let server = Server::start(&ns, &[]).await;
+        let head = "POST /v1/streams/orders/acquire HTTP/1.1\r\nHost: test\r\nConnection: close\r\n";
+        let body = format!("{head}Content-Length: 100\r\n\r\n{{\"instance\":");
+        let cut_off = async |start: &str| {
+            let mut connection = TcpStream::connect(&server.address).await.unwrap();
+            connection.write_all(start.as_bytes()).await.unwrap();
+            let mut reply = String::new();
+            within("it closes the connection", connection.read_to_string(&mut reply))
+                .await
+                .map(|_| reply)
+        };
+        let (slow_body, _) = tokio::join!(cut_off(&body), cut_off(head));
+        let reply = slow_body.unwrap();
+        assert!(reply.starts_with("HTTP/1.1 408 "), "{reply}");
     }
 }

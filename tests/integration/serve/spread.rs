@@ -48,27 +48,31 @@ async fn a_client_is_asked_to_stop_and_keeps_the_lock_until_it_has() {
     has_standbys(&servers[1], 0).await;
 }
 
-#[tokio::test]
-async fn the_program_of_the_sidecar_guide_stops_for_a_pause_and_for_sigterm() {
-    let ns = Namespace::new("serve-guide").await;
-    let server = Server::start(&ns, &[]).await;
-    let (_, script) = include_str!("../../../docs/sidecar.md")
-        .split_once("- |\n")
-        .unwrap();
-    let (script, _) = script.split_once("resources:").unwrap();
-    let script = script.replace("127.0.0.1:7070", &server.address);
-    let mut program = Process::start(Command::new("sh").args(["-c", &script]).env("no_proxy", "*"));
-    let pause = ["pause", "orders", "--reason=why", "--timeout=10m"];
-    eventually("it leads", async || {
-        server.get("/is-leader/orders").await.0 == 200
-    })
-    .await;
-    for command in [&pause[..], &["resume", "orders"]] {
-        output(&mut ns.command(command)).await.success();
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_program_of_the_sidecar_guide_stops_for_a_pause_and_for_sigterm() {
+        let ns = Namespace::new("serve-guide").await;
+        let server = Server::start(&ns, &[]).await;
+        let (_, script) = include_str!("../../../docs/sidecar.md")
+            .split_once("- |\n")
+            .unwrap();
+        let (script, _) = script.split_once("resources:").unwrap();
+        let script = script.replace("127.0.0.1:7070", &server.address);
+        let mut program = Process::start(Command::new("sh").args(["-c", &script]).env("no_proxy", "*"));
+        let pause = ["pause", "orders", "--reason=why", "--timeout=10m"];
+        eventually("it leads", async || {
+            server.get("/is-leader/orders").await.0 == 200
+        })
+        .await;
+        for command in [&pause[..], &["resume", "orders"]] {
+            output(&mut ns.command(command)).await.success();
+        }
+        eventually("it leads again", async || {
+            server.get("/is-leader/orders").await.0 == 200
+        })
+        .await;
+        assert!(program.ends_after(Signal::TERM).await.success());
     }
-    eventually("it leads again", async || {
-        server.get("/is-leader/orders").await.0 == 200
-    })
-    .await;
-    assert!(program.ends_after(Signal::TERM).await.success());
 }

@@ -111,39 +111,6 @@ async fn the_outcome_of_a_caller_on_another_machine_does_not_wait_for_the_releas
 }
 
 #[tokio::test]
-async fn a_minimum_hold_that_runs_out_is_a_finished_run() {
-    let ns = Namespace::new("http-hold").await;
-    let server = Server::start(&ns, &[]).await;
-    let acquires = async |instance: &str| {
-        let request = server.announce("acquire", &json!({"instance": instance, "ttl_ms": LONG}));
-        request.send().await.status == 200
-    };
-    assert!(acquires("a").await);
-    // The hold is also the timeout of the request that saves it.
-    let end = json!({"instance": "a", "outcome": "finished", "hold_ms": 6000});
-    let ended = Instant::now();
-    server.report("end", end).await;
-    let at = work(&ns).await["finished_at"].take();
-    assert_eq!(
-        work(&ns).await,
-        json!({"outcome": "finished", "finished": 1, "finished_at": at, "minimum_hold": true})
-    );
-    assert_eq!(server.get("/is-leader/orders").await.0, 503);
-
-    let status = output(&mut ns.command(&["status"])).await;
-    assert!(status.stdout.contains("Idle"), "{status}");
-
-    eventually("the hold runs out", async || acquires("b").await).await;
-    assert!(ended.elapsed() >= Duration::from_secs(6));
-    assert_eq!(work(&ns).await, json!({"finished": 1, "finished_at": at}));
-
-    let end = json!({"instance": "b", "outcome": "failed", "message": "no\ndisk"});
-    server.report("end", end).await;
-    assert!(ns.is_free("orders").await);
-    assert_eq!(work(&ns).await["failure"], "no\\u000adisk");
-}
-
-#[tokio::test]
 async fn a_pause_takes_over_a_minimum_hold_in_which_its_instance_cannot_work_again() {
     let ns = Namespace::new("http-pause").await;
     let server = Server::start(&ns, &[]).await;
@@ -173,35 +140,6 @@ async fn a_pause_takes_over_a_minimum_hold_in_which_its_instance_cannot_work_aga
     output(&mut ns.command(&["pause", "orders", "--reason=x"]))
         .await
         .assert(0, "is paused");
-}
-
-#[tokio::test]
-async fn after_a_stall_the_lock_stays_for_the_promised_time_and_another_replica_goes_first() {
-    let ns = Namespace::new("http-stall").await;
-    let (server, other) = (Server::start(&ns, &[]).await, Server::start(&ns, &[]).await);
-    let asked = Instant::now();
-    // The server sends only its latest line, so the watchdog must not elapse before `leading` is out.
-    let (mut hangs, _) = server
-        .lead_with_reports(json!({"ttl_ms": STEADY_TTL * 1000, "watchdog_ms": 5000}))
-        .await;
-    let mut standby = other.lead("orders", LONG).await;
-    let mut promised = Duration::ZERO;
-    let lines = async {
-        loop {
-            let line = hangs.next().await.unwrap();
-            let Some((sent, valid)) = line["sent_ms"].as_u64().zip(line["valid_ms"].as_u64()) else {
-                break line;
-            };
-            promised = promised.max(Duration::from_millis(sent + valid));
-        }
-    };
-    let end = within("the leadership ends", lines).await;
-    assert_eq!((&end["code"], &end["status"]), (&json!("stalled"), &json!(409)));
-    // As a client does whose main thread hangs.
-    drop(hangs);
-    let _again = server.lead("orders", 15_000).await;
-    within("the standby leads", standby.hears("leading")).await;
-    assert!(asked.elapsed() >= promised);
 }
 
 #[tokio::test]
@@ -265,4 +203,70 @@ async fn a_wrong_report_gets_a_clear_error_and_costs_no_lock() {
     assert_eq!(server.get("/is-leader/orders").await.0, 200);
     let work = work_after_close(&ns, caller).await;
     assert_eq!(work["failure"].as_str().unwrap().len(), 256, "{work}");
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_minimum_hold_that_runs_out_is_a_finished_run() {
+        let ns = Namespace::new("http-hold").await;
+        let server = Server::start(&ns, &[]).await;
+        let acquires = async |instance: &str| {
+            let request = server.announce("acquire", &json!({"instance": instance, "ttl_ms": LONG}));
+            request.send().await.status == 200
+        };
+        assert!(acquires("a").await);
+        // The hold is also the timeout of the request that saves it.
+        let end = json!({"instance": "a", "outcome": "finished", "hold_ms": 6000});
+        let ended = Instant::now();
+        server.report("end", end).await;
+        let at = work(&ns).await["finished_at"].take();
+        assert_eq!(
+            work(&ns).await,
+            json!({"outcome": "finished", "finished": 1, "finished_at": at, "minimum_hold": true})
+        );
+        assert_eq!(server.get("/is-leader/orders").await.0, 503);
+
+        let status = output(&mut ns.command(&["status"])).await;
+        assert!(status.stdout.contains("Idle"), "{status}");
+
+        eventually("the hold runs out", async || acquires("b").await).await;
+        assert!(ended.elapsed() >= Duration::from_secs(6));
+        assert_eq!(work(&ns).await, json!({"finished": 1, "finished_at": at}));
+
+        let end = json!({"instance": "b", "outcome": "failed", "message": "no\ndisk"});
+        server.report("end", end).await;
+        assert!(ns.is_free("orders").await);
+        assert_eq!(work(&ns).await["failure"], "no\\u000adisk");
+    }
+
+    #[tokio::test]
+    async fn after_a_stall_the_lock_stays_for_the_promised_time_and_another_replica_goes_first() {
+        let ns = Namespace::new("http-stall").await;
+        let (server, other) = (Server::start(&ns, &[]).await, Server::start(&ns, &[]).await);
+        let asked = Instant::now();
+        // The server sends only its latest line, so the watchdog must not elapse before `leading` is out.
+        let (mut hangs, _) = server
+            .lead_with_reports(json!({"ttl_ms": STEADY_TTL * 1000, "watchdog_ms": 5000}))
+            .await;
+        let mut standby = other.lead("orders", LONG).await;
+        let mut promised = Duration::ZERO;
+        let lines = async {
+            loop {
+                let line = hangs.next().await.unwrap();
+                let Some((sent, valid)) = line["sent_ms"].as_u64().zip(line["valid_ms"].as_u64()) else {
+                    break line;
+                };
+                promised = promised.max(Duration::from_millis(sent + valid));
+            }
+        };
+        let end = within("the leadership ends", lines).await;
+        assert_eq!((&end["code"], &end["status"]), (&json!("stalled"), &json!(409)));
+        // As a client does whose main thread hangs.
+        drop(hangs);
+        let _again = server.lead("orders", 15_000).await;
+        within("the standby leads", standby.hears("leading")).await;
+        assert!(asked.elapsed() >= promised);
+    }
 }

@@ -253,21 +253,25 @@ async fn tls_works_with_a_private_ca_and_a_client_certificate() {
     }
 }
 
-/// A named pipe stands for a disk that does not answer. The warning comes from the thread that renews locks, and shows that it still runs.
-#[tokio::test]
-async fn reading_the_certificates_of_the_system_does_not_block_renewals() {
-    let folder = certificates();
-    let [ca, cert, key, pipe] =
-        ["ca", "cert", "key", "pipe"].map(|name| format!("{}/{name}.pem", folder.path().display()));
-    assert!(command("mkfifo").arg(&pipe).status().unwrap().success());
-    let config = format!("tls-cert-file {cert}\ntls-key-file {key}\ntls-auth-clients no");
-    let server = Redis::start(&config).await;
-    let mut run = Process::start(
-        leasewarden(&["run", "orders", "--ttl=1h", "--", "true"])
-            .env("LEASEWARDEN_STORE", format!("rediss://{}", address(&server)))
-            .env("SSL_CERT_FILE", &pipe),
-    );
-    run.logs("Redis did not answer within").await;
-    let _disk = Process::start(command("cp").args([ca, pipe]));
-    assert_eq!(run.code().await, Some(0));
+mod long {
+    use super::*;
+
+    /// A named pipe stands for a disk that does not answer. The warning comes from the thread that renews locks, and shows that it still runs.
+    #[tokio::test]
+    async fn reading_the_certificates_of_the_system_does_not_block_renewals() {
+        let folder = certificates();
+        let [ca, cert, key, pipe] =
+            ["ca", "cert", "key", "pipe"].map(|name| format!("{}/{name}.pem", folder.path().display()));
+        assert!(command("mkfifo").arg(&pipe).status().unwrap().success());
+        let config = format!("tls-cert-file {cert}\ntls-key-file {key}\ntls-auth-clients no");
+        let server = Redis::start(&config).await;
+        let mut run = Process::start(
+            leasewarden(&["run", "orders", "--ttl=1h", "--", "true"])
+                .env("LEASEWARDEN_STORE", format!("rediss://{}", address(&server)))
+                .env("SSL_CERT_FILE", &pipe),
+        );
+        run.logs("Redis did not answer within").await;
+        let _disk = Process::start(command("cp").args([ca, pipe]));
+        assert_eq!(run.code().await, Some(0));
+    }
 }

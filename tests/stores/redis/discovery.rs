@@ -67,37 +67,41 @@ async fn a_replica_that_sentinel_names_is_not_asked() {
     assert!(error.to_string().contains("it is a replica"), "{error}");
 }
 
-#[tokio::test]
-async fn a_known_address_that_joins_another_cluster_gets_no_locks() {
-    let masters = cluster::<1>().await;
-    let (master, other) = (&masters[0], cluster_node("redis-server", &masters).await);
-    let id: String = master.ask(&["CLUSTER", "MYID"]).await;
-    eventually("it knows its master", async || {
-        other.try_ask::<()>(&["CLUSTER", "REPLICATE", &id]).await.is_ok()
-    })
-    .await;
-    eventually("the master lists its replica", async || {
-        send(master, "INCR offset").await;
-        master.ask::<Vec<Vec<redis::Value>>>(&["CLUSTER", "SLOTS"]).await[0].len() == 4
-    })
-    .await;
-    let locks = open(&format!("redis+cluster://{}", address(master)));
-    acquire(&locks, "orders", "a").await.unwrap();
+mod long {
+    use super::*;
 
-    send(&other, "CLUSTER RESET HARD").await;
-    send(&other, "CLUSTER ADDSLOTSRANGE 0 16383").await;
-    cluster_starts(&other).await;
-    acquire(
-        &open(&format!("redis+cluster://{}", address(&other))),
-        "mail",
-        "c",
-    )
-    .await
-    .unwrap();
-    master.signal(Signal::STOP);
-    for _ in 0..2 {
-        locks.record(&orders()).await.unwrap_err();
+    #[tokio::test]
+    async fn a_known_address_that_joins_another_cluster_gets_no_locks() {
+        let masters = cluster::<1>().await;
+        let (master, other) = (&masters[0], cluster_node("redis-server", &masters).await);
+        let id: String = master.ask(&["CLUSTER", "MYID"]).await;
+        eventually("it knows its master", async || {
+            other.try_ask::<()>(&["CLUSTER", "REPLICATE", &id]).await.is_ok()
+        })
+        .await;
+        eventually("the master lists its replica", async || {
+            send(master, "INCR offset").await;
+            master.ask::<Vec<Vec<redis::Value>>>(&["CLUSTER", "SLOTS"]).await[0].len() == 4
+        })
+        .await;
+        let locks = open(&format!("redis+cluster://{}", address(master)));
+        acquire(&locks, "orders", "a").await.unwrap();
+
+        send(&other, "CLUSTER RESET HARD").await;
+        send(&other, "CLUSTER ADDSLOTSRANGE 0 16383").await;
+        cluster_starts(&other).await;
+        acquire(
+            &open(&format!("redis+cluster://{}", address(&other))),
+            "mail",
+            "c",
+        )
+        .await
+        .unwrap();
+        master.signal(Signal::STOP);
+        for _ in 0..2 {
+            locks.record(&orders()).await.unwrap_err();
+        }
+        master.signal(Signal::CONT);
+        is_still_held(&locks).await;
     }
-    master.signal(Signal::CONT);
-    is_still_held(&locks).await;
 }

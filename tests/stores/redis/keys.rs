@@ -17,39 +17,6 @@ async fn calls(server: &Redis, command: &str) -> u64 {
     statistic(server, command, "calls").await
 }
 
-#[tokio::test]
-async fn status_shows_a_lock_without_its_first_key_and_forgets_released_ones() {
-    let server = Redis::start("").await;
-    let (url, names) = (server.url(), ["orders", "{shop}mail"]);
-    let locks = open(&url);
-    for name in names {
-        acquire(&locks, name, "a").await.unwrap();
-        send(&server, &format!("DEL fw:lock:{name}")).await;
-    }
-    let listed = finish(&url, &["status", "-o", "name"]).await;
-    assert_eq!(listed, (true, "orders\n{shop}mail\n".to_owned()));
-
-    let mut watch = start_watch(leasewarden(&["status", "--watch"]).env("LEASEWARDEN_STORE", &url)).await;
-    watch.prints("orders").await;
-    for name in names {
-        release(&locks, name, "a").await;
-    }
-    eventually("it reads no released lock", async || {
-        let (reads, scans) = (calls(&server, "hgetall").await, calls(&server, "scan").await);
-        eventually("it lists again", async || {
-            calls(&server, "scan").await >= scans + 2
-        })
-        .await;
-        calls(&server, "hgetall").await == reads
-    })
-    .await;
-    acquire(&locks, "orders", "successor").await.unwrap();
-    eventually("it shows the successor", async || {
-        watch.stdout().contains("successor")
-    })
-    .await;
-}
-
 async fn forgets_a_stream_after_a_day(server: Redis) {
     let (locks, key) = (open(&server.url()), "{fw:lock:orders}:token");
     let expires_in = async |seconds: i64| {
@@ -122,4 +89,41 @@ async fn the_documented_cleanup_deletes_only_old_and_free_keys() {
         ["{fw:lock:held}:token", "{fw:lock:recent}:token"],
         "{output:?}"
     );
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn status_shows_a_lock_without_its_first_key_and_forgets_released_ones() {
+        let server = Redis::start("").await;
+        let (url, names) = (server.url(), ["orders", "{shop}mail"]);
+        let locks = open(&url);
+        for name in names {
+            acquire(&locks, name, "a").await.unwrap();
+            send(&server, &format!("DEL fw:lock:{name}")).await;
+        }
+        let listed = finish(&url, &["status", "-o", "name"]).await;
+        assert_eq!(listed, (true, "orders\n{shop}mail\n".to_owned()));
+
+        let mut watch = start_watch(leasewarden(&["status", "--watch"]).env("LEASEWARDEN_STORE", &url)).await;
+        watch.prints("orders").await;
+        for name in names {
+            release(&locks, name, "a").await;
+        }
+        eventually("it reads no released lock", async || {
+            let (reads, scans) = (calls(&server, "hgetall").await, calls(&server, "scan").await);
+            eventually("it lists again", async || {
+                calls(&server, "scan").await >= scans + 2
+            })
+            .await;
+            calls(&server, "hgetall").await == reads
+        })
+        .await;
+        acquire(&locks, "orders", "successor").await.unwrap();
+        eventually("it shows the successor", async || {
+            watch.stdout().contains("successor")
+        })
+        .await;
+    }
 }

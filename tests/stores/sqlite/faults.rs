@@ -158,27 +158,6 @@ async fn leads_after(locks: SqliteLockService, heal: impl FnOnce()) {
 }
 
 #[tokio::test]
-async fn a_standby_outlasts_a_missing_folder_and_a_damaged_file() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("locks.db");
-    let locks = SqliteLockService::open(&file).unwrap();
-    fs::remove_dir_all(&folder).unwrap();
-    leads_after(locks, || fs::create_dir(&folder).unwrap()).await;
-    let locks = SqliteLockService::open(&file).unwrap();
-    fs::write(&file, "damage".repeat(999)).unwrap();
-    leads_after(locks, || fs::remove_file(&file).unwrap()).await;
-}
-
-#[tokio::test]
-async fn a_standby_starts_although_another_process_blocks_the_file() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("locks.db");
-    let paused = Connection::open(&file).unwrap();
-    paused.execute_batch("BEGIN EXCLUSIVE").unwrap();
-    leads_after(SqliteLockService::open(&file).unwrap(), || drop(paused)).await;
-}
-
-#[tokio::test]
 async fn a_damaged_row_does_no_harm_to_other_streams() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("locks.db");
@@ -196,4 +175,29 @@ async fn a_damaged_row_does_no_harm_to_other_streams() {
     );
     assert!(matches!(damaged, Err(LockError::Unknown(_))), "{damaged:?}");
     intact.unwrap();
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_standby_outlasts_a_missing_folder_and_a_damaged_file() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("locks.db");
+        let locks = SqliteLockService::open(&file).unwrap();
+        fs::remove_dir_all(&folder).unwrap();
+        leads_after(locks, || fs::create_dir(&folder).unwrap()).await;
+        let locks = SqliteLockService::open(&file).unwrap();
+        fs::write(&file, "damage".repeat(999)).unwrap();
+        leads_after(locks, || fs::remove_file(&file).unwrap()).await;
+    }
+
+    #[tokio::test]
+    async fn a_standby_starts_although_another_process_blocks_the_file() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("locks.db");
+        let paused = Connection::open(&file).unwrap();
+        paused.execute_batch("BEGIN EXCLUSIVE").unwrap();
+        leads_after(SqliteLockService::open(&file).unwrap(), || drop(paused)).await;
+    }
 }

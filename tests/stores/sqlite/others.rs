@@ -54,31 +54,6 @@ async fn leader(file: &Path) -> Process {
 }
 
 #[tokio::test]
-async fn a_program_that_keeps_reading_the_file_is_named() {
-    let folder = tempdir().unwrap();
-    let file = folder.path().join("locks.db");
-    let (locks, stream, a) = (
-        SqliteLockService::open(&file).unwrap(),
-        StreamName::new("mail").unwrap(),
-        instance("a"),
-    );
-    locks.try_acquire(&stream, &a, Ttl::MAX).await.unwrap();
-    let reader = Connection::open(&file).unwrap();
-    reader.execute_batch("BEGIN; SELECT count(*) FROM locks").unwrap();
-    let cause = "Another process keeps reading";
-    let standby = Process::start(&mut leasewarden(&file, RUN));
-    let refused = locks.renew(&stream, &a, Ttl::MAX).await.unwrap_err().to_string();
-    assert!(refused.contains(cause), "{refused}");
-    // The first line comes early enough for a leader with a short TTL.
-    for line in [&format!("busy for a second. {cause}"), "`fuser "] {
-        standby.logs(line).await;
-    }
-    drop(reader);
-    standby.logs("this process leads").await;
-    assert!(locks.lock_state(&orders()).await.unwrap().is_some());
-}
-
-#[tokio::test]
 async fn each_file_of_another_user_that_blocks_the_locks_is_named() {
     let cases = [
         ("locks.db", 0o644),
@@ -154,4 +129,33 @@ async fn a_pause_by_another_user_leaves_notes_that_all_users_of_the_file_can_use
         (found.uid(), found.gid(), found.mode())
     });
     assert_eq!(notes, locks);
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_program_that_keeps_reading_the_file_is_named() {
+        let folder = tempdir().unwrap();
+        let file = folder.path().join("locks.db");
+        let (locks, stream, a) = (
+            SqliteLockService::open(&file).unwrap(),
+            StreamName::new("mail").unwrap(),
+            instance("a"),
+        );
+        locks.try_acquire(&stream, &a, Ttl::MAX).await.unwrap();
+        let reader = Connection::open(&file).unwrap();
+        reader.execute_batch("BEGIN; SELECT count(*) FROM locks").unwrap();
+        let cause = "Another process keeps reading";
+        let standby = Process::start(&mut leasewarden(&file, RUN));
+        let refused = locks.renew(&stream, &a, Ttl::MAX).await.unwrap_err().to_string();
+        assert!(refused.contains(cause), "{refused}");
+        // The first line comes early enough for a leader with a short TTL.
+        for line in [&format!("busy for a second. {cause}"), "`fuser "] {
+            standby.logs(line).await;
+        }
+        drop(reader);
+        standby.logs("this process leads").await;
+        assert!(locks.lock_state(&orders()).await.unwrap().is_some());
+    }
 }

@@ -232,68 +232,75 @@ fn is_on_the_page(path: &str, text: &str) {
 /// Each situation is searched with all rules, and then without each rule that is listed under it. The searches differ in nothing
 /// else. So if the model never reads a rule, one of the two tests fails.
 macro_rules! situations {
-    ($($holds:ident: $bounds:ident { $($breaks:ident: $rule:ident breaks $property:ident;)* })*) => {
-        $(
-            #[test] fn $holds() { check($bounds()); }
-            $(#[test] fn $breaks() { check_without(Rule::$rule, $bounds(), $property); })*
-        )*
+    ($(mod $tier:ident { $($holds:ident: $bounds:ident { $($breaks:ident: $rule:ident breaks $property:ident;)* })* })*) => {
+        $(mod $tier {
+            use super::*;
+            $(
+                #[test] fn $holds() { check($bounds()); }
+                $(#[test] fn $breaks() { check_without(Rule::$rule, $bounds(), $property); })*
+            )*
+        })*
         // This does not compile if a rule has no test.
-        const _: fn(Rule) = |rule| match rule { $($(Rule::$rule => (),)*)* };
+        const _: fn(Rule) = |rule| match rule { $($($(Rule::$rule => (),)*)*)* };
     };
 }
 
 situations! {
-    a_leader_that_renews_is_alone: renewing {
-        without_conflict_causes_read: ConflictCausesRead breaks PROOF;
-        without_deadline_from_first_send: DeadlineFromFirstSend breaks ONE_LEADER;
-        without_confirmed_by_renew_time: ConfirmedByRenewTime breaks ONE_LEADER;
-        without_holder_stops_early: HolderStopsEarly breaks ONE_LEADER;
+    mod quick {
+        a_leader_that_renews_is_alone: renewing {
+            without_conflict_causes_read: ConflictCausesRead breaks PROOF;
+            without_deadline_from_first_send: DeadlineFromFirstSend breaks ONE_LEADER;
+            without_confirmed_by_renew_time: ConfirmedByRenewTime breaks ONE_LEADER;
+            without_holder_stops_early: HolderStopsEarly breaks ONE_LEADER;
+        }
+        a_lease_is_created_and_acquired_once: starting {
+            without_write_names_version: WriteNamesVersion breaks TOKENS;
+            without_late_not_found_is_ignored: LateNotFoundIsIgnored breaks PROOF;
+        }
+        processes_with_one_id_never_share_a_token: one_id {
+            without_id_per_lead: IdPerLead breaks ONE_LEADER;
+            without_writer_tells_processes_apart: WriterTellsProcessesApart breaks TOKENS;
+        }
+        a_release_after_a_crash_makes_no_second_leader: crashing {
+            without_crash_matches_by_mark: CrashMatchesByMark breaks ONE_LEADER;
+            without_crash_release_names_version: CrashReleaseNamesVersion breaks ONE_LEADER;
+        }
+        a_pause_replaces_no_leader_that_works: holding {
+            without_hold_after_work: HoldAfterWork breaks ONE_LEADER;
+            without_only_hold_is_replaced: OnlyHoldIsReplaced breaks ONE_LEADER;
+            without_replacement_names_token: ReplacementNamesToken breaks ONE_LEADER;
+        }
+        server_time_proves_no_expiry_too_early: server_time {
+            without_server_clocks_may_differ: ServerClocksMayDiffer breaks ONE_LEADER;
+        }
+        setting_an_api_servers_clock_steals_nothing: server_clock_set {
+            without_server_clock_proves_nothing: ServerClockProvesNothing breaks ONE_LEADER;
+        }
     }
-    contenders_that_give_up_leave_nothing_behind: releasing {
-        without_drop_releases: DropReleases breaks FREE;
-        without_release_after_work: ReleaseAfterWork breaks ONE_LEADER;
-        without_release_writes_over_unanswered: ReleaseWritesOverUnanswered breaks FREE;
-    }
-    a_watch_does_no_harm: watching {
-        without_own_renew_time: OwnRenewTime breaks ONE_LEADER;
-    }
-    a_lease_is_created_and_acquired_once: starting {
-        without_write_names_version: WriteNamesVersion breaks TOKENS;
-        without_late_not_found_is_ignored: LateNotFoundIsIgnored breaks PROOF;
-    }
-    contenders_of_one_process_are_two: neighbours {}
-    edits_make_no_second_leader: editing {
-        without_write_names_uid: WriteNamesUid breaks TOKENS;
-        without_wiped_holder_counts: WipedHolderCounts breaks PROOF;
-        without_deleted_holder_counts: DeletedHolderCounts breaks ONE_LEADER;
-    }
-    programs_may_call_the_lock_service_themselves: calling {
-        without_late_renewal_grants_nothing: LateRenewalGrantsNothing breaks NO_REVIVAL;
-        without_shorter_ttl_counts_at_once: ShorterTtlCountsAtOnce breaks ONE_LEADER;
-    }
-    an_id_may_be_used_again_after_its_release: calling_again {
-        without_grant_ends_before_release: GrantEndsBeforeRelease breaks NO_REVIVAL;
-    }
-    processes_with_one_id_never_share_a_token: one_id {
-        without_id_per_lead: IdPerLead breaks ONE_LEADER;
-        without_writer_tells_processes_apart: WriterTellsProcessesApart breaks TOKENS;
-    }
-    a_release_after_a_crash_makes_no_second_leader: crashing {
-        without_crash_matches_by_mark: CrashMatchesByMark breaks ONE_LEADER;
-        without_crash_release_names_version: CrashReleaseNamesVersion breaks ONE_LEADER;
-    }
-    a_pause_replaces_no_leader_that_works: holding {
-        without_hold_after_work: HoldAfterWork breaks ONE_LEADER;
-        without_only_hold_is_replaced: OnlyHoldIsReplaced breaks ONE_LEADER;
-        without_replacement_names_token: ReplacementNamesToken breaks ONE_LEADER;
-    }
-    server_time_proves_no_expiry_too_early: server_time {
-        without_server_clocks_may_differ: ServerClocksMayDiffer breaks ONE_LEADER;
-    }
-    a_wall_clock_that_is_ahead_steals_nothing: node_clock {
-        without_node_clocks_prove_nothing: NodeClocksProveNothing breaks ONE_LEADER;
-    }
-    setting_an_api_servers_clock_steals_nothing: server_clock_set {
-        without_server_clock_proves_nothing: ServerClockProvesNothing breaks ONE_LEADER;
+    mod long {
+        contenders_that_give_up_leave_nothing_behind: releasing {
+            without_drop_releases: DropReleases breaks FREE;
+            without_release_after_work: ReleaseAfterWork breaks ONE_LEADER;
+            without_release_writes_over_unanswered: ReleaseWritesOverUnanswered breaks FREE;
+        }
+        a_watch_does_no_harm: watching {
+            without_own_renew_time: OwnRenewTime breaks ONE_LEADER;
+        }
+        contenders_of_one_process_are_two: neighbours {}
+        edits_make_no_second_leader: editing {
+            without_write_names_uid: WriteNamesUid breaks TOKENS;
+            without_wiped_holder_counts: WipedHolderCounts breaks PROOF;
+            without_deleted_holder_counts: DeletedHolderCounts breaks ONE_LEADER;
+        }
+        programs_may_call_the_lock_service_themselves: calling {
+            without_late_renewal_grants_nothing: LateRenewalGrantsNothing breaks NO_REVIVAL;
+            without_shorter_ttl_counts_at_once: ShorterTtlCountsAtOnce breaks ONE_LEADER;
+        }
+        an_id_may_be_used_again_after_its_release: calling_again {
+            without_grant_ends_before_release: GrantEndsBeforeRelease breaks NO_REVIVAL;
+        }
+        a_wall_clock_that_is_ahead_steals_nothing: node_clock {
+            without_node_clocks_prove_nothing: NodeClocksProveNothing breaks ONE_LEADER;
+        }
     }
 }

@@ -101,36 +101,40 @@ async fn streams_that_need_one_and_a_half_times_the_capacity_are_all_kept() {
     );
 }
 
-#[tokio::test(start_paused = true)]
-async fn with_a_third_of_the_capacity_as_many_streams_as_fit_stay_led() {
-    let busy = (50, 5, 5);
-    // A start on a busy server loses locks once, because only timeouts distinguish a busy server from a slow one.
-    for servers in [&[busy; 5][..], &[HEALTHY, busy, busy, busy, busy, busy]] {
-        let (led, lost) = led_and_lost(servers).await;
-        assert!(led >= 250 && lost == 0, "{servers:?}: {led} led, {lost} lost");
-    }
-}
+mod long {
+    use super::*;
 
-#[tokio::test(start_paused = true)]
-async fn a_slow_webhook_costs_none_of_many_streams() {
-    for server in [
-        (1000, 800, 800),
-        (1000, 3000, 3000),
-        (1000, 6000, 6000),
-        (1000, 1000, 6000),
-    ] {
-        assert_eq!(led_and_lost(&[HEALTHY, server]).await, (750, 0), "{server:?}");
+    #[tokio::test(start_paused = true)]
+    async fn with_a_third_of_the_capacity_as_many_streams_as_fit_stay_led() {
+        let busy = (50, 5, 5);
+        // A start on a busy server loses locks once, because only timeouts distinguish a busy server from a slow one.
+        for servers in [&[busy; 5][..], &[HEALTHY, busy, busy, busy, busy, busy]] {
+            let (led, lost) = led_and_lost(servers).await;
+            assert!(led >= 250 && lost == 0, "{servers:?}: {led} led, {lost} lost");
+        }
     }
-}
 
-#[tokio::test(start_paused = true)]
-async fn many_streams_are_acquired_behind_a_slow_webhook() {
-    for (server, phases) in [
-        ((1000, 800, 800), 1),
-        ((1000, 800, 2000), 2),
-        ((1000, 1200, 1200), 2),
-        ((1000, 3000, 3000), 3),
-    ] {
-        assert_eq!(led_and_lost(&vec![server; phases]).await, (750, 0), "{server:?}");
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_webhook_costs_none_of_many_streams() {
+        for server in [
+            (1000, 800, 800),
+            (1000, 3000, 3000),
+            (1000, 6000, 6000),
+            (1000, 1000, 6000),
+        ] {
+            assert_eq!(led_and_lost(&[HEALTHY, server]).await, (750, 0), "{server:?}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn many_streams_are_acquired_behind_a_slow_webhook() {
+        for (server, phases) in [
+            ((1000, 800, 800), 1),
+            ((1000, 800, 2000), 2),
+            ((1000, 1200, 1200), 2),
+            ((1000, 3000, 3000), 3),
+        ] {
+            assert_eq!(led_and_lost(&vec![server; phases]).await, (750, 0), "{server:?}");
+        }
     }
 }

@@ -134,42 +134,46 @@ fn each_option_takes_values_as_people_type_them() {
     }
 }
 
-#[test]
-fn each_variable_works_as_its_option_and_may_be_empty() {
-    // Only unsafe code can change the environment of this process, so the test starts itself for each row.
-    if let Ok(subcommand) = env::var(CHILD) {
-        eprint!("{}", parse(&subcommand, None).unwrap_or("refused".to_owned()));
-        return;
-    }
-    for (subcommand, arg) in &options() {
-        let Some(variable) = arg.get_env() else { continue };
-        let check = |typed: &str, expected: &str| {
-            let output = process::Command::new(env::current_exe().unwrap())
-                .args(["each_variable_works_as_its_option", "--nocapture"])
-                .env(CHILD, subcommand)
-                .env(variable, typed)
-                .output();
-            assert_eq!(
-                String::from_utf8(output.unwrap().stderr).unwrap(),
-                expected,
-                "{subcommand} {}={typed:?}",
-                variable.display()
-            );
-        };
-        for (typed, plain) in table(arg) {
-            let expected = plain.map(|plain| parse_option(subcommand, arg, &plain).unwrap());
-            check(&typed, expected.as_deref().unwrap_or("refused"));
+mod long {
+    use super::*;
+
+    #[test]
+    fn each_variable_works_as_its_option_and_may_be_empty() {
+        // Only unsafe code can change the environment of this process, so the test starts itself for each row.
+        if let Ok(subcommand) = env::var(CHILD) {
+            eprint!("{}", parse(&subcommand, None).unwrap_or("refused".to_owned()));
+            return;
         }
-        // An empty store is refused only when it is used, because `checkpoint` may not need it.
-        let has_meaning =
-            variable == "LEASEWARDEN_STORE" || arg.get_help().unwrap().to_string().contains("If empty");
-        let expected = if variable == "LEASEWARDEN_TOKEN_FILE" {
-            Some("refused".to_owned())
-        } else if has_meaning {
-            parse_option(subcommand, arg, "")
-        } else {
-            parse(subcommand, None)
-        };
-        check("", &expected.unwrap());
+        for (subcommand, arg) in &options() {
+            let Some(variable) = arg.get_env() else { continue };
+            let check = |typed: &str, expected: &str| {
+                let output = process::Command::new(env::current_exe().unwrap())
+                    .args(["each_variable_works_as_its_option", "--nocapture"])
+                    .env(CHILD, subcommand)
+                    .env(variable, typed)
+                    .output();
+                assert_eq!(
+                    String::from_utf8(output.unwrap().stderr).unwrap(),
+                    expected,
+                    "{subcommand} {}={typed:?}",
+                    variable.display()
+                );
+            };
+            for (typed, plain) in table(arg) {
+                let expected = plain.map(|plain| parse_option(subcommand, arg, &plain).unwrap());
+                check(&typed, expected.as_deref().unwrap_or("refused"));
+            }
+            // An empty store is refused only when it is used, because `checkpoint` may not need it.
+            let has_meaning =
+                variable == "LEASEWARDEN_STORE" || arg.get_help().unwrap().to_string().contains("If empty");
+            let expected = if variable == "LEASEWARDEN_TOKEN_FILE" {
+                Some("refused".to_owned())
+            } else if has_meaning {
+                parse_option(subcommand, arg, "")
+            } else {
+                parse(subcommand, None)
+            };
+            check("", &expected.unwrap());
+        }
     }
 }

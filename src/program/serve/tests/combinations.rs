@@ -63,22 +63,6 @@ const JOB_OR_LOCK: &[Row] = &[
 ];
 
 #[tokio::test(start_paused = true)]
-async fn each_kind_of_work_keeps_its_lock_as_the_table_says() {
-    for (work, rows) in [
-        (Work::Service, SERVICE),
-        (Work::Job, JOB_OR_LOCK),
-        (Work::Lock, JOB_OR_LOCK),
-        (Work::Nested, JOB_OR_LOCK),
-        (Work::JobWithoutKind, JOB_OR_LOCK),
-    ] {
-        for row in rows {
-            check(work, true, row).await;
-            check(work, false, row).await;
-        }
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_minimum_hold_does_not_turn_a_service_into_a_job() {
     for row in SERVICE {
         check(Work::ServiceWithHold, true, row).await;
@@ -199,5 +183,25 @@ async fn jobs_and_plain_locks_in_rust_keep_their_locks_too() {
             assert!(report.contains("has not handed over"), "{report}");
         }
         assert!(leadership.unwrap().is_valid());
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn each_kind_of_work_keeps_its_lock_as_the_table_says() {
+        for (work, rows) in [
+            (Work::Service, SERVICE),
+            (Work::Job, JOB_OR_LOCK),
+            (Work::Lock, JOB_OR_LOCK),
+            (Work::Nested, JOB_OR_LOCK),
+            (Work::JobWithoutKind, JOB_OR_LOCK),
+        ] {
+            for row in rows {
+                check(work, true, row).await;
+                check(work, false, row).await;
+            }
+        }
     }
 }

@@ -137,35 +137,6 @@ async fn gitops_tools_do_not_prune_objects_of_the_operator() {
     assert_eq!(created["metadata"]["ownerReferences"][0]["kind"], "Lease");
 }
 
-#[tokio::test]
-async fn helm_waits_until_an_operator_has_written_the_status() {
-    let stage = Stage::new().await;
-    let chart = tempfile::tempdir().unwrap();
-    let manifest = json!({"apiVersion": "v2", "name": "shop", "version": "1.0.0"});
-    let object = json!({
-        "apiVersion": "leasewarden.dev/v1beta1", "kind": "ChangeStreamLeader",
-        "metadata": {"name": "orders"}, "spec": {"streamName": "orders"},
-    });
-    std::fs::create_dir(chart.path().join("templates")).unwrap();
-    std::fs::write(chart.path().join("Chart.yaml"), manifest.to_string()).unwrap();
-    std::fs::write(chart.path().join("templates/leader.yaml"), object.to_string()).unwrap();
-    let install = |namespace: &Namespace, timeout: &str| {
-        let mut helm = helm(stage.control_plane);
-        helm.args([
-            "install",
-            "--disable-openapi-validation",
-            "--wait",
-            timeout,
-            "shop",
-        ]);
-        output(helm.arg(chart.path()).args(["--namespace", namespace.name()]))
-    };
-    install(&stage.namespace, "--timeout=2m").unwrap();
-    assert_eq!(stage.get("orders").unwrap()["status"]["observedGeneration"], 1);
-    let said = install(&Namespace::new("chart-no-operator").await, "--timeout=15s").unwrap_err();
-    assert!(said.contains("InProgress"), "{said}");
-}
-
 /// Runs the script of the page.
 fn health(object: &Value) -> Value {
     let page: String = read("docs/platforms.md");
@@ -262,5 +233,38 @@ fn argo_cds_sync_waves_go_on_once_a_declared_pause_is_in_effect() {
             ]},
         });
         assert_eq!(health(&object)["status"], status, "{object}");
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn helm_waits_until_an_operator_has_written_the_status() {
+        let stage = Stage::new().await;
+        let chart = tempfile::tempdir().unwrap();
+        let manifest = json!({"apiVersion": "v2", "name": "shop", "version": "1.0.0"});
+        let object = json!({
+            "apiVersion": "leasewarden.dev/v1beta1", "kind": "ChangeStreamLeader",
+            "metadata": {"name": "orders"}, "spec": {"streamName": "orders"},
+        });
+        std::fs::create_dir(chart.path().join("templates")).unwrap();
+        std::fs::write(chart.path().join("Chart.yaml"), manifest.to_string()).unwrap();
+        std::fs::write(chart.path().join("templates/leader.yaml"), object.to_string()).unwrap();
+        let install = |namespace: &Namespace, timeout: &str| {
+            let mut helm = helm(stage.control_plane);
+            helm.args([
+                "install",
+                "--disable-openapi-validation",
+                "--wait",
+                timeout,
+                "shop",
+            ]);
+            output(helm.arg(chart.path()).args(["--namespace", namespace.name()]))
+        };
+        install(&stage.namespace, "--timeout=2m").unwrap();
+        assert_eq!(stage.get("orders").unwrap()["status"]["observedGeneration"], 1);
+        let said = install(&Namespace::new("chart-no-operator").await, "--timeout=15s").unwrap_err();
+        assert!(said.contains("InProgress"), "{said}");
     }
 }

@@ -8,16 +8,6 @@ use crate::{
     support::{helm, output},
 };
 
-#[test]
-fn a_release_can_be_installed_upgraded_tested_and_uninstalled() {
-    Cluster::runs(&[
-        leases_of_the_chart_keep_their_holder_when_it_is_upgraded_or_uninstalled,
-        the_notes_list_the_next_steps_and_warn_about_risky_values,
-        the_role_of_workers_stays_when_the_chart_is_uninstalled,
-        a_failed_helm_test_leaves_its_pod_but_no_permissions,
-    ]);
-}
-
 fn leases_of_the_chart_keep_their_holder_when_it_is_upgraded_or_uninstalled(cluster: &Cluster) {
     let leases = |names: &[&str]| json!({"worker": {"leases": names.iter().map(|name| json!({"name": name})).collect::<Vec<_>>()}});
     cluster
@@ -145,5 +135,19 @@ fn a_failed_helm_test_leaves_its_pod_but_no_permissions(cluster: &Cluster) {
             .kubectl(&["get", kind, name, "-n", "selftest"])
             .unwrap_err();
         assert!(said.contains("NotFound"), "{said}");
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    fn a_release_can_be_installed_upgraded_tested_and_uninstalled() {
+        Cluster::runs(&[
+            leases_of_the_chart_keep_their_holder_when_it_is_upgraded_or_uninstalled,
+            the_notes_list_the_next_steps_and_warn_about_risky_values,
+            the_role_of_workers_stays_when_the_chart_is_uninstalled,
+            a_failed_helm_test_leaves_its_pod_but_no_permissions,
+        ]);
     }
 }

@@ -14,29 +14,6 @@ use crate::{
     },
 };
 
-/// The checks share one rendering of each case, because Helm takes most of the time.
-#[test]
-fn each_case_has_its_labels_safe_roles_and_valid_arguments() {
-    let (mut options, mut immutable) = (BTreeSet::new(), Immutable::default());
-    let defaults = render(&json!({}));
-    assert!(!all(&defaults, "ClusterRole").is_empty());
-    immutable.agrees_with("no common labels", &defaults);
-    for mut case in cases("other") {
-        case.values["commonLabels"] = json!({"team": "a"});
-        case.values["commonAnnotations"] = json!({"owner": "b"});
-        let objects = render(&case.values);
-        every_object_has_the_standard_labels_and_the_users_labels(&case, &objects);
-        no_role_can_read_secrets_or_has_wildcards(&case, &objects);
-        if case.values["scope"] == "Namespaced" {
-            only_the_crd_belongs_to_the_cluster(&case, &objects);
-        }
-        immutable.agrees_with(case.name, &objects);
-        options.extend(accepted_options(&case, &objects));
-    }
-    let agreed: BTreeSet<_> = AGREED.into_iter().map(str::to_owned).collect();
-    assert_eq!(options, agreed, "what the cases pass, and what is agreed");
-}
-
 /// The paths of all single values, such as `metrics.port`. A map that allows any key counts as one value.
 fn leaves(path: &str, values: &Value, found: &mut BTreeSet<String>) {
     match values {
@@ -249,5 +226,28 @@ mod long {
             let [one, two] = [0, 1].map(|_| template(NAMESPACE, &case.values).unwrap());
             assert_eq!(one, two, "{}", case.name);
         }
+    }
+
+    /// The checks share one rendering of each case, because Helm takes most of the time.
+    #[test]
+    fn each_case_has_its_labels_safe_roles_and_valid_arguments() {
+        let (mut options, mut immutable) = (BTreeSet::new(), Immutable::default());
+        let defaults = render(&json!({}));
+        assert!(!all(&defaults, "ClusterRole").is_empty());
+        immutable.agrees_with("no common labels", &defaults);
+        for mut case in cases("other") {
+            case.values["commonLabels"] = json!({"team": "a"});
+            case.values["commonAnnotations"] = json!({"owner": "b"});
+            let objects = render(&case.values);
+            every_object_has_the_standard_labels_and_the_users_labels(&case, &objects);
+            no_role_can_read_secrets_or_has_wildcards(&case, &objects);
+            if case.values["scope"] == "Namespaced" {
+                only_the_crd_belongs_to_the_cluster(&case, &objects);
+            }
+            immutable.agrees_with(case.name, &objects);
+            options.extend(accepted_options(&case, &objects));
+        }
+        let agreed: BTreeSet<_> = AGREED.into_iter().map(str::to_owned).collect();
+        assert_eq!(options, agreed, "what the cases pass, and what is agreed");
     }
 }

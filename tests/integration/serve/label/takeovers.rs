@@ -75,46 +75,6 @@ async fn whole_round(proxy: &FaultProxy) {
 }
 
 #[tokio::test]
-async fn a_frozen_leader_loses_its_label_and_leaves_that_of_its_successor() {
-    let ns = with_pods("label-frozen", &["a", "b"]).await;
-    let mut frozen = serve(&ns, "a").await;
-    let caller = frozen.lead("orders", STEADY_TTL * 1000).await;
-    only(&ns, LABEL, &["a"]).await;
-    frozen.process.signal(Signal::STOP);
-    let mut next = run(&ns, "b", &["orders"]);
-    only(&ns, LABEL, &["b"]).await;
-
-    frozen.process.signal(Signal::CONT);
-    drop(caller);
-    frozen.process.ends_after(Signal::TERM).await;
-    assert_eq!(labelled(&ns, LABEL).await, ["b"]);
-    let (_, standstill) = notice_standstill(next.ends_after(Signal::TERM)).await;
-    // An exit waits only 3 s for the removal of the label.
-    let is_excused = next.stderr().contains("could not update the labels")
-        && !labelled(&ns, LABEL).await.is_empty()
-        && standstill.excuses("the label was not removed");
-    if !is_excused {
-        only(&ns, LABEL, &[]).await;
-    }
-}
-
-#[tokio::test]
-async fn later_changes_are_undone_for_each_stream_of_a_server() {
-    let ns = with_pods("label-resync", &["a", "late"]).await;
-    let server = serve(&ns, "a").await;
-    let _callers = [
-        server.lead("orders", HOUR_MS).await,
-        server.lead("payments", HOUR_MS).await,
-    ];
-    for (stream, label) in [("orders", LABEL), ("payments", STALE)] {
-        only(&ns, label, &["a"]).await;
-        mark(&ns, "late", stream, 0).await;
-        edit(&ns, "a", json!({"labels": {label: null}})).await;
-        only(&ns, label, &["a"]).await;
-    }
-}
-
-#[tokio::test]
 async fn other_applications_streams_and_releases_keep_their_labels() {
     let mut ns = with_pods("label-others", &["a", "blog", "former", "released"]).await;
     edit(&ns, "released", json!({"labels": {LABEL: "true"}})).await;
@@ -223,4 +183,48 @@ async fn the_label_waits_for_the_probe_but_a_former_leader_does_not() {
         request.get_mut().write_all(reply.as_bytes()).await.unwrap();
     }
     only(&ns, LABEL, &["a"]).await;
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_frozen_leader_loses_its_label_and_leaves_that_of_its_successor() {
+        let ns = with_pods("label-frozen", &["a", "b"]).await;
+        let mut frozen = serve(&ns, "a").await;
+        let caller = frozen.lead("orders", STEADY_TTL * 1000).await;
+        only(&ns, LABEL, &["a"]).await;
+        frozen.process.signal(Signal::STOP);
+        let mut next = run(&ns, "b", &["orders"]);
+        only(&ns, LABEL, &["b"]).await;
+
+        frozen.process.signal(Signal::CONT);
+        drop(caller);
+        frozen.process.ends_after(Signal::TERM).await;
+        assert_eq!(labelled(&ns, LABEL).await, ["b"]);
+        let (_, standstill) = notice_standstill(next.ends_after(Signal::TERM)).await;
+        // An exit waits only 3 s for the removal of the label.
+        let is_excused = next.stderr().contains("could not update the labels")
+            && !labelled(&ns, LABEL).await.is_empty()
+            && standstill.excuses("the label was not removed");
+        if !is_excused {
+            only(&ns, LABEL, &[]).await;
+        }
+    }
+
+    #[tokio::test]
+    async fn later_changes_are_undone_for_each_stream_of_a_server() {
+        let ns = with_pods("label-resync", &["a", "late"]).await;
+        let server = serve(&ns, "a").await;
+        let _callers = [
+            server.lead("orders", HOUR_MS).await,
+            server.lead("payments", HOUR_MS).await,
+        ];
+        for (stream, label) in [("orders", LABEL), ("payments", STALE)] {
+            only(&ns, label, &["a"]).await;
+            mark(&ns, "late", stream, 0).await;
+            edit(&ns, "a", json!({"labels": {label: null}})).await;
+            only(&ns, label, &["a"]).await;
+        }
+    }
 }

@@ -345,22 +345,26 @@ async fn the_simulated_server_does_what_the_real_one_does() {
     }
 }
 
-#[tokio::test]
-async fn random_scripts_do_the_same_on_both() {
-    let named = || select(vec![Named::Present, Named::Present, Named::Other, Named::Not]);
-    let change = || select(vec![Change::Nothing, Change::Spec, Change::Label]);
-    let op = prop_oneof![
-        2 => select(vec![Op::Get]),
-        2 => select(vec![Op::Create]),
-        6 => (named(), named(), change()).prop_map(|(version, uid, what)| Op::Put(version, uid, what)),
-        1 => select(vec![Op::Delete]),
-        2 => change().prop_map(Op::Patch),
-    ];
-    let scripts = vec(op, 30);
-    // The same scripts each time.
-    let mut runner = TestRunner::deterministic();
-    for _ in 0..10 {
-        let script = scripts.new_tree(&mut runner).unwrap().current();
-        compare(&script).await;
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn random_scripts_do_the_same_on_both() {
+        let named = || select(vec![Named::Present, Named::Present, Named::Other, Named::Not]);
+        let change = || select(vec![Change::Nothing, Change::Spec, Change::Label]);
+        let op = prop_oneof![
+            2 => select(vec![Op::Get]),
+            2 => select(vec![Op::Create]),
+            6 => (named(), named(), change()).prop_map(|(version, uid, what)| Op::Put(version, uid, what)),
+            1 => select(vec![Op::Delete]),
+            2 => change().prop_map(Op::Patch),
+        ];
+        let scripts = vec(op, 30);
+        // The same scripts each time.
+        let mut runner = TestRunner::deterministic();
+        for _ in 0..10 {
+            let script = scripts.new_tree(&mut runner).unwrap().current();
+            compare(&script).await;
+        }
     }
 }
