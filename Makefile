@@ -219,7 +219,7 @@ test-oldest:
 
 # The quick tests have TLS for the other stores.
 test-mongodb-tls:
-	@hack/test.sh all --test stores mongodb_in_production::access::
+	@hack/test.sh all --test stores long::mongodb::access::
 
 recording-check:
 	@$(MAKE) recording RECORDING=$(TARGET)/recording.svg

@@ -6,7 +6,10 @@
 mod guards;
 mod reading;
 mod support;
-mod work_on_leases;
+
+mod kubernetes {
+    mod work;
+}
 
 mod long {
     mod endings;

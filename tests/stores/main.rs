@@ -46,7 +46,7 @@ mod long {
     mod cost;
     mod election;
     mod jobs;
-    mod mongodb_in_production;
+    mod mongodb;
     mod moving;
     mod recovery;
     mod restarts;

@@ -4,7 +4,7 @@ pub mod http;
 pub mod object;
 
 #[cfg(test)]
-mod postgres;
+mod postgresql;
 #[cfg(test)]
 mod sql;
 

@@ -26,7 +26,7 @@ mod working;
 
 mod long {
     mod crd;
-    mod helm3_and_4;
+    mod helm3;
     pub(crate) mod immutable;
     mod others;
     mod upgrades;
