@@ -43,7 +43,7 @@ case $level in
         # nextest would also compile the targets that the profile leaves out.
         packages=(-p leasewarden -p leasewarden-chart) targets=(--lib)
         for name in $(profile quick | sed -n 's/.*binary(.^(\([^)]*\).*/\1/p' | tr '|' ' '); do
-            if [ -e "examples/$name.rs" ]; then targets+=("--example=$name"); else targets+=("--test=$name"); fi
+            targets+=("--test=$name")
         done
         programs=(--bin={leasewarden,controlplane} --example={changes,follow,mirror})
         ;;
@@ -93,7 +93,7 @@ missing() { # filter, what those tests need, how to get it
 }
 
 get_servers() {
-    local name program
+    local name program linux
     if is_existing_cluster; then
         missing "$(profile needs-own-cluster)" 'a cluster of their own' 'unset USE_EXISTING_CLUSTER'
     elif ! get_api_server; then
@@ -103,10 +103,11 @@ get_servers() {
         missing "$(profile needs-helm)" 'Helm 4' "$(how_to_get helm), or set TEST_ASSET_HELM to its path"
     for name in redis:redis-server valkey:valkey-server mongodb:mongod; do
         program=${name#*:}
-        provide "$program" "$program" || missing "test(${name%:*})" "$program" "$(how_to_get "$program"), or put $program into PATH"
+        provide "$program" "$program" || missing "$(profile "needs-${name%:*}")" "$program" "$(how_to_get "$program"), or put $program into PATH"
     done
-    ! has mongod || mongod --version >/dev/null || missing 'test(mongodb)' 'a mongod that starts' 'use a processor with AVX or ARMv8.2'
-    has setpriv setsid script || missing "$(profile needs-util-linux)" 'setpriv, setsid and script' 'install util-linux'
+    ! has mongod || mongod --version >/dev/null || missing "$(profile needs-mongodb)" 'a mongod that starts' 'use a processor with AVX or ARMv8.2'
+    linux="($(profile needs-util-linux) | $(profile needs-redis) | $(profile needs-valkey) | $(profile needs-mongodb))"
+    has setpriv setsid script || missing "$linux" 'setpriv, setsid and script' 'install util-linux'
 }
 
 # As a default filter, ours narrows one in ARGS. With --filterset, it would add to it.

@@ -350,28 +350,6 @@ async fn an_open_transaction_does_not_block_a_change(shop: Shop) {
     assert!(shop.audited().await.is_empty());
 }
 
-#[tokio::test]
-async fn on_leases_a_follower_of_the_previous_release_is_fenced_too_in_mongodb() {
-    let mongo = replica_set(&[]).await;
-    let shop = Shop::new(&mongo, "released").await;
-    let mut ns = Namespace::new("fenced").await;
-    ns.put_into_kubeconfig();
-    let mut follower = command(Release::previous().follower());
-    let follower = Process::start(ns.configure(&mut follower).env("MONGODB_URL", &shop.url));
-    shop.checkpoint(doc! {}).await;
-    shop.insert([0]).await;
-    eventually("it handles an order", async || shop.audited().await == [0]).await;
-
-    // It wakes up with its lock, and with a cursor that has the next order.
-    follower.signal(Signal::STOP);
-    shop.insert([1]).await;
-    run(&shop, &["--from-now", "--yes"]).await.success();
-    shop.insert([2]).await;
-    follower.signal(Signal::CONT);
-    eventually("it goes on", async || shop.audited().await.contains(&2)).await;
-    assert_eq!(shop.audited().await, [0, 2]);
-}
-
 async fn a_checkpoint_on_a_single_server_takes_the_position_from_the_source(shop: Shop) {
     let single = Mongo::start_with(&[]).await;
     let elsewhere = Shop::new(&single, "elsewhere").await;
@@ -386,4 +364,34 @@ async fn a_checkpoint_on_a_single_server_takes_the_position_from_the_source(shop
         .success();
     shop.insert([1]).await;
     elsewhere.follow(follower).await.handles([1]).await;
+}
+
+mod previous_release {
+    use super::*;
+
+    mod kubernetes {
+        use super::*;
+
+        #[tokio::test]
+        async fn on_leases_a_follower_of_the_previous_release_is_fenced_too_in_mongodb() {
+            let mongo = replica_set(&[]).await;
+            let shop = Shop::new(&mongo, "released").await;
+            let mut ns = Namespace::new("fenced").await;
+            ns.put_into_kubeconfig();
+            let mut follower = command(Release::previous().follower());
+            let follower = Process::start(ns.configure(&mut follower).env("MONGODB_URL", &shop.url));
+            shop.checkpoint(doc! {}).await;
+            shop.insert([0]).await;
+            eventually("it handles an order", async || shop.audited().await == [0]).await;
+
+            // It wakes up with its lock, and with a cursor that has the next order.
+            follower.signal(Signal::STOP);
+            shop.insert([1]).await;
+            run(&shop, &["--from-now", "--yes"]).await.success();
+            shop.insert([2]).await;
+            follower.signal(Signal::CONT);
+            eventually("it goes on", async || shop.audited().await.contains(&2)).await;
+            assert_eq!(shop.audited().await, [0, 2]);
+        }
+    }
 }

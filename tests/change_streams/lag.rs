@@ -98,21 +98,6 @@ async fn backlog(shop: &Shop, orders: impl IntoIterator<Item = Document>) {
     shop.collection("orders").insert_many(orders).await.unwrap();
 }
 
-#[tokio::test]
-async fn on_leases_a_follower_of_mongodb_shows_its_lag_and_its_failure_everywhere() {
-    let mongo = replica_set(&[]).await;
-    let (behind, stuck) = (
-        Shop::new(&mongo, "behind").await,
-        Shop::new(&mongo, "stuck").await,
-    );
-    let skipping = Shop::new(&mongo, "skipping").await;
-    join!(
-        skipped_events_show_while_the_state_stays(skipping),
-        the_lag_shows(behind),
-        a_hook_that_retries_for_ever_shows_as_failing(stuck)
-    );
-}
-
 async fn the_lag_shows(shop: Shop) {
     let before = Instant::now();
     backlog(&shop, (0..3).map(|id| doc! { "_id": id })).await;
@@ -259,4 +244,23 @@ async fn skipped_events_show_while_the_state_stays(shop: Shop) {
     leadership.release().await;
     let _next = stage.lead().await;
     shows(stage.status_table().await).unwrap();
+}
+
+mod kubernetes {
+    use super::*;
+
+    #[tokio::test]
+    async fn on_leases_a_follower_of_mongodb_shows_its_lag_and_its_failure_everywhere() {
+        let mongo = replica_set(&[]).await;
+        let (behind, stuck) = (
+            Shop::new(&mongo, "behind").await,
+            Shop::new(&mongo, "stuck").await,
+        );
+        let skipping = Shop::new(&mongo, "skipping").await;
+        join!(
+            skipped_events_show_while_the_state_stays(skipping),
+            the_lag_shows(behind),
+            a_hook_that_retries_for_ever_shows_as_failing(stuck)
+        );
+    }
 }

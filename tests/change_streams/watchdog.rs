@@ -66,24 +66,28 @@ async fn only_a_hang_stalls(shop: Shop) {
     );
 }
 
-#[tokio::test]
-async fn on_leases_an_error_of_a_follower_of_mongodb_is_a_failure_without_its_text() {
-    let (mongo, ns) = (replica_set(&[]).await, Namespace::new("follower-fails").await);
-    let shop = Shop::new(&mongo, "fails").await;
-    shop.backlog([0]).await;
-    shop.edit_checkpoint(doc! { "$set": { "token": 0_i64 } }).await;
-    let leadership = LeaderElector::new(ns.locks()).ttl(Ttl::from_secs(3600).unwrap());
-    let leadership = leadership.lead(STREAM).await.unwrap();
-    let follower = shop.orders();
-    let failed = follower.run_each(&leadership, |_| async { Err("the card of kim".into()) });
-    assert!(matches!(
-        within("it fails", failed).await,
-        Err(FollowError::Handler(_))
-    ));
-    leadership.release().await;
-    let lease = ns.lease(STREAM).await.to_string();
-    assert!(
-        lease.contains("the handler failed") && !lease.contains("kim"),
-        "{lease}"
-    );
+mod kubernetes {
+    use super::*;
+
+    #[tokio::test]
+    async fn on_leases_an_error_of_a_follower_of_mongodb_is_a_failure_without_its_text() {
+        let (mongo, ns) = (replica_set(&[]).await, Namespace::new("follower-fails").await);
+        let shop = Shop::new(&mongo, "fails").await;
+        shop.backlog([0]).await;
+        shop.edit_checkpoint(doc! { "$set": { "token": 0_i64 } }).await;
+        let leadership = LeaderElector::new(ns.locks()).ttl(Ttl::from_secs(3600).unwrap());
+        let leadership = leadership.lead(STREAM).await.unwrap();
+        let follower = shop.orders();
+        let failed = follower.run_each(&leadership, |_| async { Err("the card of kim".into()) });
+        assert!(matches!(
+            within("it fails", failed).await,
+            Err(FollowError::Handler(_))
+        ));
+        leadership.release().await;
+        let lease = ns.lease(STREAM).await.to_string();
+        assert!(
+            lease.contains("the handler failed") && !lease.contains("kim"),
+            "{lease}"
+        );
+    }
 }

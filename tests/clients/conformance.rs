@@ -39,20 +39,22 @@ macro_rules! suite {
             );
             $(suite!(@$jobs);)?
 
-            mod client_of_the_previous_release {
-                fn client() -> crate::client::Client {
-                    crate::client::Client::new($language, $program, Some(&leasewarden_harness::Release::previous()))
+            mod previous_release {
+                mod client {
+                    fn client() -> crate::client::Client {
+                        crate::client::Client::new($language, $program, Some(&leasewarden_harness::Release::previous()))
+                    }
+
+                    suite!(@shared $($more),* $(; $jobs)?);
                 }
 
-                suite!(@shared $($more),* $(; $jobs)?);
-            }
+                mod server {
+                    fn client() -> crate::client::Client {
+                        super::super::client().with_server_of(leasewarden_harness::Release::previous())
+                    }
 
-            mod server_of_the_previous_release {
-                fn client() -> crate::client::Client {
-                    super::client().with_server_of(leasewarden_harness::Release::previous())
+                    suite!(@shared $($more),* $(; $jobs)?);
                 }
-
-                suite!(@shared $($more),* $(; $jobs)?);
             }
         }
     };

@@ -21,7 +21,6 @@ with_both_manuals!(
     python_with_asyncio_and_as_a_scheduled_job,
     the_python_program_of_the_readme_hands_over_on_ctrl_c_and_sigterm,
     under_a_plain_lock_only_one_replica_sells_the_last_item,
-    the_pytest_fixture_gives_a_test_its_server,
     the_node_test_starts_its_own_server,
     node,
     java_from_its_source,
@@ -29,6 +28,12 @@ with_both_manuals!(
     the_excerpts_in_python_and_node_run,
     the_excerpts_in_java_compile,
 );
+
+mod pytest {
+    use super::*;
+
+    with_both_manuals!(the_pytest_fixture_gives_a_test_its_server);
+}
 
 /// The first block of this language in the page.
 pub(crate) fn program(release: Option<&Release>, page: &str, language: &str) -> String {

@@ -86,56 +86,6 @@ async fn java_frameworks_get_their_locks_and_shedlock_reports_finished_runs() {
     keeps_the_contract(&server, None).await;
 }
 
-#[tokio::test]
-async fn the_java_adapters_of_the_previous_release_work() {
-    let server = Server::new().await;
-    let _sidecar = server.start().await;
-    keeps_the_contract(&server, Some(&Release::previous())).await;
-}
-
-#[tokio::test]
-async fn the_java_adapters_work_with_the_server_of_the_previous_release() {
-    let server = Server::new().await.of(Some(&Release::previous()));
-    let _sidecar = server.start().await;
-    keeps_the_contract(&server, None).await;
-}
-
-/// The changelog tells its users to take this plain lock, in the rollout that adds their app's name.
-#[tokio::test]
-async fn a_plain_lock_excludes_the_nameless_flamingock_adapter_of_the_previous_release() {
-    const NAMELESS: &str = r#"
-        import dev.leasewarden.*;
-        import io.flamingock.internal.core.external.store.lock.LockKey;
-        import io.flamingock.internal.util.id.RunnerId;
-        class Nameless {
-            public static void main(String[] args) {
-                new FlamingockLocks(new Leasewarden()).upsert(LockKey.fromString("DEFAULT_KEY"), RunnerId.fromString("nameless"), 600_000);
-            }
-        }"#;
-    let server = Server::on(Store::file());
-    let _sidecar = server.start().await;
-    let folder = tempfile::tempdir().unwrap();
-    fs::write(folder.path().join("Nameless.java"), NAMELESS).unwrap();
-    let previous = installed("java", Some(&Release::previous()));
-    let mut nameless = java(
-        &["leasewarden.jar", "adapters"].map(|part| previous.join(part)),
-        "Nameless.java",
-    );
-    output_within(
-        LIMIT,
-        nameless.current_dir(&folder).env("LEASEWARDEN_URL", &server.url),
-    )
-    .await
-    .success();
-
-    let today = installed("java", None);
-    let mut app = java(&[today.join("leasewarden.jar")], "Migration.java");
-    app.args(["plain", "DEFAULT_KEY", &LONG.to_string()])
-        .current_dir(today);
-    app.env("NO_WAIT", "1").env("LEASEWARDEN_URL", &server.url);
-    assert_eq!(output_within(LIMIT, &mut app).await.success(), "app held\n");
-}
-
 async fn keeps_the_contract(server: &Server, release: Option<&Release>) {
     let folder = installed("java", release);
     let class_path = ["leasewarden.jar", "libraries/*", "adapters"].map(|part| folder.join(part));
@@ -216,28 +166,86 @@ fn the_java_package_has_no_stand_ins() {
     assert!(!names.contains("io/flowwarden") && !names.contains("io/flamingock"));
 }
 
-mod nightly {
+mod previous_release {
     use super::*;
 
     #[tokio::test]
-    async fn jest_can_require_the_node_package() {
+    async fn the_java_adapters_of_the_previous_release_work() {
         let server = Server::new().await;
         let _sidecar = server.start().await;
-        let mut jest = command("node");
-        jest.args([
-            "node_modules/jest/bin/jest.js",
-            "--no-cache",
-            "--no-watchman",
-            "--runInBand",
-        ]);
-        let output = output(
-            jest.current_dir(recipe("jest", None))
-                .env("LEASEWARDEN_URL", &server.url),
-        )
-        .await;
-        assert!(
-            output.code() == Some(0) && output.stderr.contains("2 passed"),
-            "{output}"
+        keeps_the_contract(&server, Some(&Release::previous())).await;
+    }
+
+    #[tokio::test]
+    async fn the_java_adapters_work_with_the_server_of_the_previous_release() {
+        let server = Server::new().await.of(Some(&Release::previous()));
+        let _sidecar = server.start().await;
+        keeps_the_contract(&server, None).await;
+    }
+
+    /// The changelog tells its users to take this plain lock, in the rollout that adds their app's name.
+    #[tokio::test]
+    async fn a_plain_lock_excludes_the_nameless_flamingock_adapter_of_the_previous_release() {
+        const NAMELESS: &str = r#"
+        import dev.leasewarden.*;
+        import io.flamingock.internal.core.external.store.lock.LockKey;
+        import io.flamingock.internal.util.id.RunnerId;
+        class Nameless {
+            public static void main(String[] args) {
+                new FlamingockLocks(new Leasewarden()).upsert(LockKey.fromString("DEFAULT_KEY"), RunnerId.fromString("nameless"), 600_000);
+            }
+        }"#;
+        let server = Server::on(Store::file());
+        let _sidecar = server.start().await;
+        let folder = tempfile::tempdir().unwrap();
+        fs::write(folder.path().join("Nameless.java"), NAMELESS).unwrap();
+        let previous = installed("java", Some(&Release::previous()));
+        let mut nameless = java(
+            &["leasewarden.jar", "adapters"].map(|part| previous.join(part)),
+            "Nameless.java",
         );
+        output_within(
+            LIMIT,
+            nameless.current_dir(&folder).env("LEASEWARDEN_URL", &server.url),
+        )
+        .await
+        .success();
+
+        let today = installed("java", None);
+        let mut app = java(&[today.join("leasewarden.jar")], "Migration.java");
+        app.args(["plain", "DEFAULT_KEY", &LONG.to_string()])
+            .current_dir(today);
+        app.env("NO_WAIT", "1").env("LEASEWARDEN_URL", &server.url);
+        assert_eq!(output_within(LIMIT, &mut app).await.success(), "app held\n");
+    }
+}
+
+mod nightly {
+    use super::*;
+
+    mod jest {
+        use super::*;
+
+        #[tokio::test]
+        async fn jest_can_require_the_node_package() {
+            let server = Server::new().await;
+            let _sidecar = server.start().await;
+            let mut jest = command("node");
+            jest.args([
+                "node_modules/jest/bin/jest.js",
+                "--no-cache",
+                "--no-watchman",
+                "--runInBand",
+            ]);
+            let output = output(
+                jest.current_dir(recipe("jest", None))
+                    .env("LEASEWARDEN_URL", &server.url),
+            )
+            .await;
+            assert!(
+                output.code() == Some(0) && output.stderr.contains("2 passed"),
+                "{output}"
+            );
+        }
     }
 }

@@ -190,16 +190,6 @@ async fn plain_locks_work(clients: Option<&Release>, servers: Option<&Release>) 
 }
 
 #[tokio::test]
-async fn the_plain_locks_of_the_previous_release_work() {
-    plain_locks_work(Some(&Release::previous()), None).await;
-}
-
-#[tokio::test]
-async fn plain_locks_work_with_the_server_of_the_previous_release() {
-    plain_locks_work(None, Some(&Release::previous())).await;
-}
-
-#[tokio::test]
 async fn run_exits_with_0_only_after_a_whole_migration() {
     const MIGRATION: &str = "echo migrates; until [ -e finish ]; do sleep 0.1; done; ! [ -e fail ]";
     let cases = [
@@ -244,4 +234,18 @@ async fn run_exits_with_0_only_after_a_whole_migration() {
         assert_eq!(second.code().await, Some(0), "{event:?}");
     }))
     .await;
+}
+
+mod previous_release {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_plain_locks_of_the_previous_release_work() {
+        plain_locks_work(Some(&Release::previous()), None).await;
+    }
+
+    #[tokio::test]
+    async fn plain_locks_work_with_the_server_of_the_previous_release() {
+        plain_locks_work(None, Some(&Release::previous())).await;
+    }
 }

@@ -73,9 +73,13 @@ async fn python_node_java_and_bash_say_why_the_server_cannot_compete() {
     all_clients_name_the_store(&server, None).await;
 }
 
-#[tokio::test]
-async fn python_node_java_and_bash_of_the_previous_release_say_why_too() {
-    let server = server_without_a_store();
-    let _sidecar = server.start().await;
-    all_clients_name_the_store(&server, Some(&Release::previous())).await;
+mod previous_release {
+    use super::*;
+
+    #[tokio::test]
+    async fn python_node_java_and_bash_of_the_previous_release_say_why_too() {
+        let server = server_without_a_store();
+        let _sidecar = server.start().await;
+        all_clients_name_the_store(&server, Some(&Release::previous())).await;
+    }
 }

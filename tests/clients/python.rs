@@ -120,28 +120,32 @@ async fn a_standby_handles_a_signal_that_another_thread_gets() {
     }
 }
 
-#[tokio::test]
-async fn the_app_with_alembic_ends_its_wait_on_sigterm_as_a_first_process() {
-    let server = Server::on(Store::file());
-    let _sidecar = server.start().await;
-    let claim = format!(r#"{{"instance":"other","ttl_ms":{LONG}}}"#);
-    server.post("shop-schema/acquire", &claim).await;
-    let mut container = command("unshare");
-    container
-        .args([
-            "--map-root-user",
-            "--pid",
-            "--kill-child",
-            "python-with-alembic",
-            "-c",
-        ])
-        .arg(program(None, "migrations.md", "python"))
-        .env("PYTHONPATH", installed("python", None))
-        .env("LEASEWARDEN_URL", &server.url);
-    let mut container = Program::start(&mut container);
-    container.logs("waiting for the lock").await;
-    let app = fs::read_to_string(format!("/proc/{0}/task/{0}/children", container.id())).unwrap();
-    kill_process(Pid::from_raw(app.trim().parse().unwrap()).unwrap(), Signal::TERM).unwrap();
-    assert_eq!(container.code().await, Some(1));
-    assert!(container.stderr().contains("Cancelled"), "{}", container.stderr());
+mod alembic {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_app_with_alembic_ends_its_wait_on_sigterm_as_a_first_process() {
+        let server = Server::on(Store::file());
+        let _sidecar = server.start().await;
+        let claim = format!(r#"{{"instance":"other","ttl_ms":{LONG}}}"#);
+        server.post("shop-schema/acquire", &claim).await;
+        let mut container = command("unshare");
+        container
+            .args([
+                "--map-root-user",
+                "--pid",
+                "--kill-child",
+                "python-with-alembic",
+                "-c",
+            ])
+            .arg(program(None, "migrations.md", "python"))
+            .env("PYTHONPATH", installed("python", None))
+            .env("LEASEWARDEN_URL", &server.url);
+        let mut container = Program::start(&mut container);
+        container.logs("waiting for the lock").await;
+        let app = fs::read_to_string(format!("/proc/{0}/task/{0}/children", container.id())).unwrap();
+        kill_process(Pid::from_raw(app.trim().parse().unwrap()).unwrap(), Signal::TERM).unwrap();
+        assert_eq!(container.code().await, Some(1));
+        assert!(container.stderr().contains("Cancelled"), "{}", container.stderr());
+    }
 }

@@ -107,43 +107,6 @@ async fn each_job_runs_to_its_end() {
 }
 
 #[tokio::test]
-async fn each_follower_handles_an_order_in_mongodb() {
-    let (mongo, namespace) = (Mongo::replica_set_of(1).await, namespace().await);
-    let orders = mongo.collection("orders").await;
-    let checkpoints = mongo.collection("_leasewarden_checkpoints").await;
-    for (count, (name, target)) in (1..).zip(FOLLOWERS) {
-        let mut follower = example(name, &namespace);
-        // `parts` continues the stream of `changes`.
-        let follower = Process::start(follower.env("MONGODB_URL", &mongo.url).env("PARTS", "1"));
-        eventually((name, "has a position"), async || {
-            let has_position = doc! { "resumeToken": { "$exists": true } };
-            checkpoints.count_documents(has_position).await.unwrap() == count
-        })
-        .await;
-        let id = 1000 + count as i32;
-        orders
-            .insert_one(doc! { "_id": id, "total": 1_i64 })
-            .await
-            .unwrap();
-        eventually((name, "handles the order"), async || match target {
-            None => follower.stdout().contains(&format!("\"_id\": {id}")),
-            Some(target) => {
-                let copy = doc! { "$or": [{ "_id": id }, { "inserted._id": id }] };
-                mongo
-                    .collection(target)
-                    .await
-                    .find_one(copy)
-                    .await
-                    .unwrap()
-                    .is_some()
-            }
-        })
-        .await;
-        stops_cleanly(follower).await;
-    }
-}
-
-#[tokio::test]
 async fn the_leader_service_labels_its_pod() {
     let namespace = namespace().await;
     let pods = namespace.api::<Pod>();
@@ -193,4 +156,45 @@ async fn the_worker_of_the_demo_leads() {
     })
     .await;
     assert!(request.starts_with("READ orders "), "{request}");
+}
+
+mod mongodb {
+    use super::*;
+
+    #[tokio::test]
+    async fn each_follower_handles_an_order_in_mongodb() {
+        let (mongo, namespace) = (Mongo::replica_set_of(1).await, namespace().await);
+        let orders = mongo.collection("orders").await;
+        let checkpoints = mongo.collection("_leasewarden_checkpoints").await;
+        for (count, (name, target)) in (1..).zip(FOLLOWERS) {
+            let mut follower = example(name, &namespace);
+            // `parts` continues the stream of `changes`.
+            let follower = Process::start(follower.env("MONGODB_URL", &mongo.url).env("PARTS", "1"));
+            eventually((name, "has a position"), async || {
+                let has_position = doc! { "resumeToken": { "$exists": true } };
+                checkpoints.count_documents(has_position).await.unwrap() == count
+            })
+            .await;
+            let id = 1000 + count as i32;
+            orders
+                .insert_one(doc! { "_id": id, "total": 1_i64 })
+                .await
+                .unwrap();
+            eventually((name, "handles the order"), async || match target {
+                None => follower.stdout().contains(&format!("\"_id\": {id}")),
+                Some(target) => {
+                    let copy = doc! { "$or": [{ "_id": id }, { "inserted._id": id }] };
+                    mongo
+                        .collection(target)
+                        .await
+                        .find_one(copy)
+                        .await
+                        .unwrap()
+                        .is_some()
+                }
+            })
+            .await;
+            stops_cleanly(follower).await;
+        }
+    }
 }

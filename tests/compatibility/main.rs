@@ -5,22 +5,24 @@
 #![cfg(target_os = "linux")]
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::pedantic, missing_docs)]
 
-/// Makes four tests of a function that takes a `Store`.
+/// Makes four tests of each function that takes a `Store`.
 macro_rules! on_each_store {
-    ($case:ident) => {
-        mod $case {
-            use leasewarden_harness::Store;
-
-            on_each_store!($case, leases, Store::kubernetes().await);
-            on_each_store!($case, file, Store::file());
-            on_each_store!($case, redis, Store::redis().await);
-            on_each_store!($case, mongodb, Store::mongodb().await);
+    ($($case:ident),* $(,)?) => {
+        mod each_store {
+            on_each_store!(kubernetes = Store::kubernetes().await; $($case),*);
+            on_each_store!(file = Store::file(); $($case),*);
+            on_each_store!(redis = Store::redis().await; $($case),*);
+            on_each_store!(mongodb = Store::mongodb().await; $($case),*);
         }
     };
-    ($case:ident, $name:ident, $store:expr) => {
-        #[tokio::test]
-        async fn $name() {
-            super::$case($store).await;
+    ($module:ident = $store:expr; $($case:ident),*) => {
+        mod $module {
+            use leasewarden_harness::Store;
+
+            $(#[tokio::test]
+            async fn $case() {
+                super::super::$case($store).await;
+            })*
         }
     };
 }

@@ -5,8 +5,7 @@ use serde_json::json;
 
 use crate::support::Stage;
 
-on_each_store!(a_pause_holds_back);
-on_each_store!(each_version_moves_and_pauses_the_other);
+on_each_store!(a_pause_holds_back, each_version_moves_and_pauses_the_other);
 /// `flock` fails while another command works.
 const WORK: &str = "exec 9> work; flock --nonblock 9 || echo two >> errors; echo working; exec sleep 600";
 
@@ -87,16 +86,6 @@ async fn each_version_stops_the_other_without_spreading(store: Store) {
     tokio::join!(round(old, new, "a"), round(new, old, "b"));
 }
 
-#[tokio::test]
-async fn on_redis_each_version_stops_the_other_without_spreading() {
-    each_version_stops_the_other_without_spreading(Store::redis().await).await;
-}
-
-#[tokio::test]
-async fn on_mongodb_each_version_stops_the_other_without_spreading() {
-    each_version_stops_the_other_without_spreading(Store::mongodb().await).await;
-}
-
 async fn a_pause_holds_back(store: Store) {
     let prefix = store.namespace().map(|_| ("LEASEWARDEN_NAME_PREFIX", "shop"));
     let [released, today] = Stage::both(store);
@@ -112,4 +101,22 @@ async fn a_pause_holds_back(store: Store) {
     ends(&released, once).await.assert(75, "");
     ends(&today, "resume orders").await.assert(0, "is resumed");
     ends(&released, once).await.success();
+}
+
+mod redis {
+    use super::*;
+
+    #[tokio::test]
+    async fn on_redis_each_version_stops_the_other_without_spreading() {
+        each_version_stops_the_other_without_spreading(Store::redis().await).await;
+    }
+}
+
+mod mongodb {
+    use super::*;
+
+    #[tokio::test]
+    async fn on_mongodb_each_version_stops_the_other_without_spreading() {
+        each_version_stops_the_other_without_spreading(Store::mongodb().await).await;
+    }
 }

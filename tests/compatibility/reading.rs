@@ -200,16 +200,6 @@ async fn locks_in_a_file_look_the_same() {
     records_look_the_same(Store::file()).await;
 }
 
-#[tokio::test]
-async fn locks_in_redis_look_the_same() {
-    records_look_the_same(Store::redis().await).await;
-}
-
-#[tokio::test]
-async fn locks_in_mongodb_look_the_same() {
-    records_look_the_same(Store::mongodb().await).await;
-}
-
 /// These stores keep no history, so a dashboard concludes it from what it reads.
 async fn records_look_the_same(store: Store) {
     let locks = store.locks();
@@ -237,4 +227,22 @@ async fn records_look_the_same(store: Store) {
         locks.release(&orders, &next).await.unwrap();
     }
     describes_alike(&stages, "orders").await;
+}
+
+mod redis {
+    use super::*;
+
+    #[tokio::test]
+    async fn locks_in_redis_look_the_same() {
+        records_look_the_same(Store::redis().await).await;
+    }
+}
+
+mod mongodb {
+    use super::*;
+
+    #[tokio::test]
+    async fn locks_in_mongodb_look_the_same() {
+        records_look_the_same(Store::mongodb().await).await;
+    }
 }

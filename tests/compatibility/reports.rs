@@ -13,8 +13,10 @@ use crate::{
     support::{Server, Stage, compare},
 };
 
-on_each_store!(each_version_understands_the_reports_of_the_other);
-on_each_store!(each_version_reads_the_count_of_skipped_events_of_the_other);
+on_each_store!(
+    each_version_understands_the_reports_of_the_other,
+    each_version_reads_the_count_of_skipped_events_of_the_other
+);
 
 /// The `work` that `status` shows, with the state of the stream as a further field.
 async fn shown(stage: &Stage, stream: &str) -> Value {

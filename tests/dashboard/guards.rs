@@ -104,25 +104,33 @@ async fn wrong_options_are_explained() {
     fails(&streams, &["-A"], 2, "only for kubernetes").await;
 }
 
-#[tokio::test]
-async fn without_the_permission_to_list_leases_it_does_not_start() {
-    let (streams, proxy) = Streams::in_leases().await;
-    proxy.rule(
-        Match::any(),
-        Fault::Respond(Canned::status(StatusCode::FORBIDDEN, "Forbidden")),
-    );
-    fails(&streams, &["--listen=127.0.0.1:0"], 1, "missing permission").await;
+mod kubernetes {
+    use super::*;
+
+    #[tokio::test]
+    async fn without_the_permission_to_list_leases_it_does_not_start() {
+        let (streams, proxy) = Streams::in_leases().await;
+        proxy.rule(
+            Match::any(),
+            Fault::Respond(Canned::status(StatusCode::FORBIDDEN, "Forbidden")),
+        );
+        fails(&streams, &["--listen=127.0.0.1:0"], 1, "missing permission").await;
+    }
 }
 
-#[tokio::test]
-async fn the_password_of_redis_is_not_on_the_page() {
-    let redis = Redis::start("user shop on >hunter2 ~* &* +@all").await;
-    let url = format!("redis://shop:hunter2@127.0.0.1:{}", redis.port);
-    let streams = Streams::new(Store::at(&url, redis));
-    streams.lead("orders", "a").await;
-    let dashboard = streams.dashboard(&[]).await;
-    let view = dashboard.view("open=orders", |view| view["total"] == 1).await;
-    assert!(!view.to_string().contains("hunter2"), "{view}");
-    let status = view["open"]["commands"][0]["line"].as_str().unwrap();
-    assert!(status.contains("${LEASEWARDEN_STORE:?"), "{status}");
+mod redis {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_password_of_redis_is_not_on_the_page() {
+        let redis = Redis::start("user shop on >hunter2 ~* &* +@all").await;
+        let url = format!("redis://shop:hunter2@127.0.0.1:{}", redis.port);
+        let streams = Streams::new(Store::at(&url, redis));
+        streams.lead("orders", "a").await;
+        let dashboard = streams.dashboard(&[]).await;
+        let view = dashboard.view("open=orders", |view| view["total"] == 1).await;
+        assert!(!view.to_string().contains("hunter2"), "{view}");
+        let status = view["open"]["commands"][0]["line"].as_str().unwrap();
+        assert!(status.contains("${LEASEWARDEN_STORE:?"), "{status}");
+    }
 }

@@ -36,80 +36,8 @@ async fn follows_renewals_and_takeovers(streams: Streams) {
 }
 
 #[tokio::test]
-async fn it_follows_leases_and_only_reads() {
-    let (streams, proxy) = Streams::in_leases().await;
-    follows_renewals_and_takeovers(streams).await;
-    assert_eq!(proxy.count(|request| request.method != "GET"), 0);
-}
-
-#[tokio::test]
-async fn with_all_leases_it_shows_other_elections_and_offers_no_command_that_writes() {
-    let (streams, _proxy) = Streams::in_leases().await;
-    let spec = json!({"holderIdentity": "a_1", "leaseDurationSeconds": 3600, "leaseTransitions": 0});
-    streams.namespace().create("scheduler", json!({}), spec).await;
-    let dashboard = streams.dashboard(&["--all-leases"]).await;
-    let query = format!("open={}/scheduler", streams.namespace().name());
-    let view = dashboard
-        .view(&query, |view| term(view, 0)["holder"] == "a_1")
-        .await;
-    let commands = view["open"]["commands"].as_array().unwrap().iter();
-    let verbs = commands.map(|command| command["line"].as_str().unwrap().split(' ').nth(1).unwrap());
-    assert_eq!(verbs.collect::<Vec<_>>(), ["status", "history"]);
-}
-
-#[tokio::test]
 async fn it_follows_a_file() {
     follows_renewals_and_takeovers(Streams::in_a_file()).await;
-}
-
-#[tokio::test]
-async fn it_follows_redis() {
-    follows_renewals_and_takeovers(Streams::new(Store::redis().await)).await;
-}
-
-#[tokio::test]
-async fn on_kubernetes_the_time_line_begins_with_the_history_of_the_operator() {
-    let (streams, _proxy) = Streams::in_leases().await;
-    install_crd(&streams.namespace().client).await;
-    let options = [
-        "--leader-election=false",
-        "--metrics-bind-address=",
-        "--health-probe-bind-address=",
-    ];
-    let objects = streams.namespace().api::<ChangeStreamLeader>();
-    let _operator = Process::start(streams.command(&["operator"]).args(options));
-    let shows = async |holder: Option<&str>| {
-        eventually_within(PATIENCE, ("the operator shows", holder), async || {
-            let status = objects.get("orders").await.ok().and_then(|object| object.status);
-            status.is_some_and(|status| status.holder_identity.as_deref() == holder)
-        })
-        .await;
-    };
-    streams.lead("orders", "a").await;
-    shows(Some("a")).await;
-    streams.release("orders", "a").await;
-    shows(None).await;
-    streams.lead("orders", "b").await;
-    shows(Some("b")).await;
-
-    let dashboard = streams.dashboard(&[]).await;
-    let view = dashboard.view("", |view| term(view, 1)["holder"] == "a").await;
-    assert_eq!(term(&view, 1)["ended"], "Released");
-}
-
-#[tokio::test]
-async fn without_the_permission_to_watch_leases_it_says_so() {
-    let (streams, proxy) = Streams::in_leases().await;
-    let refusal = Canned::status(StatusCode::FORBIDDEN, "Forbidden");
-    proxy.rule(Match::watch("/leases"), Fault::Respond(refusal));
-    let dashboard = streams.dashboard(&[]).await;
-    dashboard
-        .view("", |view| {
-            view["problem"]
-                .as_str()
-                .is_some_and(|text| text.contains("missing permission"))
-        })
-        .await;
 }
 
 /// Runs a line in bash, and returns its output.
@@ -214,37 +142,125 @@ async fn shows_standbys_and_offers_commands(streams: Streams) {
         .await;
 }
 
-#[tokio::test]
-async fn it_shows_standbys_and_pauses_on_leases() {
-    let (streams, _proxy) = Streams::in_leases().await;
-    shows_standbys_and_offers_commands(streams).await;
+mod kubernetes {
+    use super::*;
+
+    #[tokio::test]
+    async fn it_follows_leases_and_only_reads() {
+        let (streams, proxy) = Streams::in_leases().await;
+        follows_renewals_and_takeovers(streams).await;
+        assert_eq!(proxy.count(|request| request.method != "GET"), 0);
+    }
+
+    #[tokio::test]
+    async fn with_all_leases_it_shows_other_elections_and_offers_no_command_that_writes() {
+        let (streams, _proxy) = Streams::in_leases().await;
+        let spec = json!({"holderIdentity": "a_1", "leaseDurationSeconds": 3600, "leaseTransitions": 0});
+        streams.namespace().create("scheduler", json!({}), spec).await;
+        let dashboard = streams.dashboard(&["--all-leases"]).await;
+        let query = format!("open={}/scheduler", streams.namespace().name());
+        let view = dashboard
+            .view(&query, |view| term(view, 0)["holder"] == "a_1")
+            .await;
+        let commands = view["open"]["commands"].as_array().unwrap().iter();
+        let verbs = commands.map(|command| command["line"].as_str().unwrap().split(' ').nth(1).unwrap());
+        assert_eq!(verbs.collect::<Vec<_>>(), ["status", "history"]);
+    }
+
+    #[tokio::test]
+    async fn on_kubernetes_the_time_line_begins_with_the_history_of_the_operator() {
+        let (streams, _proxy) = Streams::in_leases().await;
+        install_crd(&streams.namespace().client).await;
+        let options = [
+            "--leader-election=false",
+            "--metrics-bind-address=",
+            "--health-probe-bind-address=",
+        ];
+        let objects = streams.namespace().api::<ChangeStreamLeader>();
+        let _operator = Process::start(streams.command(&["operator"]).args(options));
+        let shows = async |holder: Option<&str>| {
+            eventually_within(PATIENCE, ("the operator shows", holder), async || {
+                let status = objects.get("orders").await.ok().and_then(|object| object.status);
+                status.is_some_and(|status| status.holder_identity.as_deref() == holder)
+            })
+            .await;
+        };
+        streams.lead("orders", "a").await;
+        shows(Some("a")).await;
+        streams.release("orders", "a").await;
+        shows(None).await;
+        streams.lead("orders", "b").await;
+        shows(Some("b")).await;
+
+        let dashboard = streams.dashboard(&[]).await;
+        let view = dashboard.view("", |view| term(view, 1)["holder"] == "a").await;
+        assert_eq!(term(&view, 1)["ended"], "Released");
+    }
+
+    #[tokio::test]
+    async fn without_the_permission_to_watch_leases_it_says_so() {
+        let (streams, proxy) = Streams::in_leases().await;
+        let refusal = Canned::status(StatusCode::FORBIDDEN, "Forbidden");
+        proxy.rule(Match::watch("/leases"), Fault::Respond(refusal));
+        let dashboard = streams.dashboard(&[]).await;
+        dashboard
+            .view("", |view| {
+                view["problem"]
+                    .as_str()
+                    .is_some_and(|text| text.contains("missing permission"))
+            })
+            .await;
+    }
+
+    #[tokio::test]
+    async fn it_shows_standbys_and_pauses_on_leases() {
+        let (streams, _proxy) = Streams::in_leases().await;
+        shows_standbys_and_offers_commands(streams).await;
+    }
+}
+
+mod redis {
+    use super::*;
+
+    #[tokio::test]
+    async fn it_follows_redis() {
+        follows_renewals_and_takeovers(Streams::new(Store::redis().await)).await;
+    }
 }
 
 mod long {
     use super::*;
 
     #[tokio::test]
-    async fn a_silent_kubernetes_api_server_makes_it_stale() {
-        let (streams, proxy) = Streams::in_leases().await;
-        streams.lead("orders", "a").await;
-        let dashboard = streams.dashboard(&[]).await;
-        dashboard.view("", |view| view["total"] == 1).await;
-        proxy.rule(Match::any(), Fault::Hold);
-        let view = dashboard.view("", |view| view["problem"].is_string()).await;
-        assert_eq!(term(&view, 0)["holder"], "a");
-        proxy.clear_rules();
-        dashboard.view("", |view| view["problem"].is_null()).await;
-    }
-
-    #[tokio::test]
-    async fn it_follows_mongodb() {
-        let mongo = Mongo::replica_set().await;
-        let url = mongo.url.clone();
-        follows_renewals_and_takeovers(Streams::new(Store::at(&url, mongo))).await;
-    }
-
-    #[tokio::test]
     async fn it_shows_standbys_and_pauses_in_a_file() {
         shows_standbys_and_offers_commands(Streams::in_a_file()).await;
+    }
+
+    mod mongodb {
+        use super::*;
+
+        #[tokio::test]
+        async fn it_follows_mongodb() {
+            let mongo = Mongo::replica_set().await;
+            let url = mongo.url.clone();
+            follows_renewals_and_takeovers(Streams::new(Store::at(&url, mongo))).await;
+        }
+    }
+
+    mod kubernetes {
+        use super::*;
+
+        #[tokio::test]
+        async fn a_silent_kubernetes_api_server_makes_it_stale() {
+            let (streams, proxy) = Streams::in_leases().await;
+            streams.lead("orders", "a").await;
+            let dashboard = streams.dashboard(&[]).await;
+            dashboard.view("", |view| view["total"] == 1).await;
+            proxy.rule(Match::any(), Fault::Hold);
+            let view = dashboard.view("", |view| view["problem"].is_string()).await;
+            assert_eq!(term(&view, 0)["holder"], "a");
+            proxy.clear_rules();
+            dashboard.view("", |view| view["problem"].is_null()).await;
+        }
     }
 }

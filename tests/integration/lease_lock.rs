@@ -209,43 +209,47 @@ async fn a_release_frees_the_lock_after_a_dropped_acquisition() {
 mod long {
     use super::*;
 
-    /// This needs a control plane of its own, because these fields exist only behind a feature gate. The client types of older
-    /// Kubernetes versions do not have them.
-    #[tokio::test]
-    async fn fields_that_a_client_library_may_not_know_are_kept() {
-        let plane = ControlPlane::builder()
-            .without_controller_manager()
-            .apiserver_arg("--feature-gates=CoordinatedLeaderElection=true")
-            // The gate needs an API whose version differs between releases of Kubernetes.
-            .apiserver_arg("--runtime-config=api/all=true")
-            .start()
-            .await
-            .unwrap();
-        let client = plane.client().unwrap();
-        let uri = "/apis/coordination.k8s.io/v1/namespaces/default/leases";
-        let body = json!({"metadata": {"name": "orders"}, "spec": {"strategy": "OldestEmulationVersion", "preferredHolder": "x"}});
-        let post = http::Request::post(uri).header("content-type", "application/json");
-        let created: serde_json::Value = client
-            .request(post.body(serde_json::to_vec(&body).unwrap()).unwrap())
-            .await
-            .unwrap();
-        assert_eq!(
-            created["spec"]["strategy"], "OldestEmulationVersion",
-            "the gate is on"
-        );
-        let locks = LeaseLockService::builder(plane.kube_config())
-            .namespace("default")
-            .build()
-            .unwrap();
-        granted(&locks, "orders", "a", secs(3600)).await;
-        renew(&locks, "orders", "a", secs(3600)).await.unwrap();
-        let get = http::Request::get(format!("{uri}/orders"))
-            .body(Vec::new())
-            .unwrap();
-        let lease: serde_json::Value = client.request(get).await.unwrap();
-        assert_eq!(lease["spec"]["strategy"], "OldestEmulationVersion");
-        assert_eq!(lease["spec"]["preferredHolder"], "x");
-        assert_eq!(lease["spec"]["holderIdentity"], "a");
-        plane.stop().unwrap();
+    mod own_cluster {
+        use super::*;
+
+        /// This needs a control plane of its own, because these fields exist only behind a feature gate. The client types of older
+        /// Kubernetes versions do not have them.
+        #[tokio::test]
+        async fn fields_that_a_client_library_may_not_know_are_kept() {
+            let plane = ControlPlane::builder()
+                .without_controller_manager()
+                .apiserver_arg("--feature-gates=CoordinatedLeaderElection=true")
+                // The gate needs an API whose version differs between releases of Kubernetes.
+                .apiserver_arg("--runtime-config=api/all=true")
+                .start()
+                .await
+                .unwrap();
+            let client = plane.client().unwrap();
+            let uri = "/apis/coordination.k8s.io/v1/namespaces/default/leases";
+            let body = json!({"metadata": {"name": "orders"}, "spec": {"strategy": "OldestEmulationVersion", "preferredHolder": "x"}});
+            let post = http::Request::post(uri).header("content-type", "application/json");
+            let created: serde_json::Value = client
+                .request(post.body(serde_json::to_vec(&body).unwrap()).unwrap())
+                .await
+                .unwrap();
+            assert_eq!(
+                created["spec"]["strategy"], "OldestEmulationVersion",
+                "the gate is on"
+            );
+            let locks = LeaseLockService::builder(plane.kube_config())
+                .namespace("default")
+                .build()
+                .unwrap();
+            granted(&locks, "orders", "a", secs(3600)).await;
+            renew(&locks, "orders", "a", secs(3600)).await.unwrap();
+            let get = http::Request::get(format!("{uri}/orders"))
+                .body(Vec::new())
+                .unwrap();
+            let lease: serde_json::Value = client.request(get).await.unwrap();
+            assert_eq!(lease["spec"]["strategy"], "OldestEmulationVersion");
+            assert_eq!(lease["spec"]["preferredHolder"], "x");
+            assert_eq!(lease["spec"]["holderIdentity"], "a");
+            plane.stop().unwrap();
+        }
     }
 }

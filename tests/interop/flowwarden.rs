@@ -143,15 +143,23 @@ async fn share_their_locks(url: &str, locks: impl LockService + Clone + 'static)
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn instances_of_flowwarden_share_their_locks_in_redis() {
-    let server = Redis::start("").await;
-    let url = format!("redis://127.0.0.1:{}", server.port);
-    share_their_locks(&url, RedisLockService::new(&url).unwrap()).await;
+mod redis {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn instances_of_flowwarden_share_their_locks_in_redis() {
+        let server = Redis::start("").await;
+        let url = format!("redis://127.0.0.1:{}", server.port);
+        share_their_locks(&url, RedisLockService::new(&url).unwrap()).await;
+    }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn instances_of_flowwarden_share_their_locks_in_mongodb() {
-    let server = Mongo::start().await;
-    share_their_locks(&server.url, MongoLockService::new(&server.url).unwrap()).await;
+mod mongodb {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn instances_of_flowwarden_share_their_locks_in_mongodb() {
+        let server = Mongo::start().await;
+        share_their_locks(&server.url, MongoLockService::new(&server.url).unwrap()).await;
+    }
 }

@@ -252,107 +252,115 @@ async fn all_work_on_a_file() {
 mod long {
     use super::*;
 
-    #[tokio::test]
-    async fn all_work_on_leases() {
-        let mut user = User::of(Store::kubernetes().await);
-        user.options.extend(user.store.options());
-        all_cases(&user, "/items/0/status/holderIdentity").await;
-
-        // More than a page.
-        for number in 0..260 {
-            user.acquire(&format!("many-{number}"), "a", HOUR).await;
-        }
-        assert_eq!(
-            user.says("status -oname", 0, "orders")
-                .await
-                .matches("/many-")
-                .count(),
-            260
-        );
-
-        user.options.pop();
-        for line in ["status", "who", "history", "release -y", "verify 1"] {
-            user.says(&format!("{line} 1 -nmissing"), 1, "there is no namespace missing")
-                .await;
-        }
-    }
-
-    #[tokio::test]
-    async fn all_work_on_redis() {
-        let server = Redis::start("").await;
-        let user = User::of(Store::at(&server.url(), ()));
-        all_cases_outside_kubernetes(&user).await;
-        drop(server);
-        for (line, code) in [
-            ("who mail", 2),
-            ("wait mail --for=free", 2),
-            ("verify mail 1", 2),
-            ("status", 1),
-            ("doctor", 1),
-        ] {
-            user.says(line, code, "Redis").await;
-        }
-    }
-
-    #[tokio::test]
-    async fn a_watch_of_redis_forgets_released_locks_and_agrees_with_run() {
-        let server = Redis::start("").await;
-        let user = User::of(Store::at(&server.url(), ()));
-        let jobs: Vec<_> = (100..400).map(|number| format!("job-{number}")).collect();
-        for job in &jobs {
-            user.acquire(job, "a", HOUR).await;
-        }
-        let mut watch = user.watch().await;
-        for _ in 0..=jobs.len() {
-            watch.next().await;
-        }
-        for job in &jobs {
-            user.release(job, "a").await;
-        }
-        for _ in &jobs {
-            assert!(watch.next().await.ends_with(" <none>"));
-        }
-
-        server.ask::<()>(&["CONFIG", "RESETSTAT"]).await;
-        user.acquire("orders", "a", HOUR).await;
-        assert_eq!(watch.next().await, "orders a");
-        server.ask::<()>(&["DEL", "fw:lock:orders"]).await;
-        user.acquire("payments", "p", HOUR).await;
-        assert_eq!(watch.next().await, "payments p");
-        let calls: String = server.ask(&["INFO", "commandstats"]).await;
-        let scripts = calls.lines().filter(|line| line.starts_with("cmdstat_eval"));
-        let scripts: usize = scripts
-            .map(|line| line.split(['=', ',']).nth(1).unwrap().parse::<usize>().unwrap())
-            .sum();
-        assert!(scripts < jobs.len(), "{calls}");
-
-        output(user.command("run orders --no-wait").args(["--", "true"]))
-            .await
-            .assert(75, "held by a");
-        output_with_redis(&mut user.command("status -ojson"))
-            .await
-            .assert(0, r#""holder": "a""#);
-
-        // The watch outlasts a fault, and has not reported that orders is free.
-        assert!(server.ask::<usize>(&["CLIENT", "KILL", "TYPE", "pubsub"]).await > 0);
-        let mut tries = 0;
-        let release = async || {
-            tries += 1;
-            output(&mut user.command("release payments --yes --force")).await
-        };
-        let released = resend_after_standstill(release, has_timed_out).await;
-        // A release that has timed out may have been applied.
-        let was_applied = tries > 1 && released.to_string().contains("nothing to release");
-        released.assert(0, if was_applied { "" } else { "released" });
-        assert_eq!(watch.next().await, "payments <none>");
-    }
-
     mod mongodb {
         use super::*;
 
         #[tokio::test]
         async fn all_work() {
             all_cases_outside_kubernetes(&User::of(Store::mongodb().await)).await;
+        }
+    }
+
+    mod redis {
+        use super::*;
+
+        #[tokio::test]
+        async fn a_watch_of_redis_forgets_released_locks_and_agrees_with_run() {
+            let server = Redis::start("").await;
+            let user = User::of(Store::at(&server.url(), ()));
+            let jobs: Vec<_> = (100..400).map(|number| format!("job-{number}")).collect();
+            for job in &jobs {
+                user.acquire(job, "a", HOUR).await;
+            }
+            let mut watch = user.watch().await;
+            for _ in 0..=jobs.len() {
+                watch.next().await;
+            }
+            for job in &jobs {
+                user.release(job, "a").await;
+            }
+            for _ in &jobs {
+                assert!(watch.next().await.ends_with(" <none>"));
+            }
+
+            server.ask::<()>(&["CONFIG", "RESETSTAT"]).await;
+            user.acquire("orders", "a", HOUR).await;
+            assert_eq!(watch.next().await, "orders a");
+            server.ask::<()>(&["DEL", "fw:lock:orders"]).await;
+            user.acquire("payments", "p", HOUR).await;
+            assert_eq!(watch.next().await, "payments p");
+            let calls: String = server.ask(&["INFO", "commandstats"]).await;
+            let scripts = calls.lines().filter(|line| line.starts_with("cmdstat_eval"));
+            let scripts: usize = scripts
+                .map(|line| line.split(['=', ',']).nth(1).unwrap().parse::<usize>().unwrap())
+                .sum();
+            assert!(scripts < jobs.len(), "{calls}");
+
+            output(user.command("run orders --no-wait").args(["--", "true"]))
+                .await
+                .assert(75, "held by a");
+            output_with_redis(&mut user.command("status -ojson"))
+                .await
+                .assert(0, r#""holder": "a""#);
+
+            // The watch outlasts a fault, and has not reported that orders is free.
+            assert!(server.ask::<usize>(&["CLIENT", "KILL", "TYPE", "pubsub"]).await > 0);
+            let mut tries = 0;
+            let release = async || {
+                tries += 1;
+                output(&mut user.command("release payments --yes --force")).await
+            };
+            let released = resend_after_standstill(release, has_timed_out).await;
+            // A release that has timed out may have been applied.
+            let was_applied = tries > 1 && released.to_string().contains("nothing to release");
+            released.assert(0, if was_applied { "" } else { "released" });
+            assert_eq!(watch.next().await, "payments <none>");
+        }
+
+        #[tokio::test]
+        async fn all_work_on_redis() {
+            let server = Redis::start("").await;
+            let user = User::of(Store::at(&server.url(), ()));
+            all_cases_outside_kubernetes(&user).await;
+            drop(server);
+            for (line, code) in [
+                ("who mail", 2),
+                ("wait mail --for=free", 2),
+                ("verify mail 1", 2),
+                ("status", 1),
+                ("doctor", 1),
+            ] {
+                user.says(line, code, "Redis").await;
+            }
+        }
+    }
+
+    mod kubernetes {
+        use super::*;
+
+        #[tokio::test]
+        async fn all_work_on_leases() {
+            let mut user = User::of(Store::kubernetes().await);
+            user.options.extend(user.store.options());
+            all_cases(&user, "/items/0/status/holderIdentity").await;
+
+            // More than a page.
+            for number in 0..260 {
+                user.acquire(&format!("many-{number}"), "a", HOUR).await;
+            }
+            assert_eq!(
+                user.says("status -oname", 0, "orders")
+                    .await
+                    .matches("/many-")
+                    .count(),
+                260
+            );
+
+            user.options.pop();
+            for line in ["status", "who", "history", "release -y", "verify 1"] {
+                user.says(&format!("{line} 1 -nmissing"), 1, "there is no namespace missing")
+                    .await;
+            }
         }
     }
 }

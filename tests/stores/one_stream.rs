@@ -61,12 +61,6 @@ async fn on_a_server(port: u16, url: impl Fn(u16) -> String) {
     a_list_reads_them(&store, reads).await;
 }
 
-#[tokio::test]
-async fn on_redis() {
-    let server = Redis::start("").await;
-    on_a_server(server.port, |port| format!("redis://127.0.0.1:{port}")).await;
-}
-
 /// Nothing counts the reads of a file. So the other lock is damaged, and a command that reads it reports that.
 #[tokio::test]
 async fn on_a_file() {
@@ -80,35 +74,53 @@ async fn on_a_file() {
     assert!(all.stdout.contains("cannot check the locks"), "{all}");
 }
 
+mod redis {
+    use super::*;
+
+    #[tokio::test]
+    async fn on_redis() {
+        let server = Redis::start("").await;
+        on_a_server(server.port, |port| format!("redis://127.0.0.1:{port}")).await;
+    }
+}
+
 mod long {
     use leasewarden_harness::{Mongo, Namespace};
 
     use super::*;
 
-    #[tokio::test]
-    async fn on_mongodb() {
-        let mongo = Mongo::start_with(&[]).await;
-        let url = |port| format!("mongodb://127.0.0.1:{port}/shop?directConnection=true");
-        on_a_server(mongo.members[0].port, url).await;
+    mod mongodb {
+        use super::*;
+
+        #[tokio::test]
+        async fn on_mongodb() {
+            let mongo = Mongo::start_with(&[]).await;
+            let url = |port| format!("mongodb://127.0.0.1:{port}/shop?directConnection=true");
+            on_a_server(mongo.members[0].port, url).await;
+        }
     }
 
-    #[tokio::test]
-    async fn on_leases() {
-        let mut namespace = Namespace::new("one-stream").await;
-        let proxy = namespace.behind_proxy();
-        let store = Store::from(namespace);
-        fill(&store).await;
-        // The notes of replicas and the operator's Lease have labels of their own.
-        let narrowing = ["fieldSelector=", "limit=1&", "%3Dreplica", "discovery%3Ddisabled"];
-        let reads = || {
-            proxy.count(|seen| {
-                let (path, query) = seen.path.split_once('?').unwrap_or((&seen.path, ""));
-                let is_list =
-                    seen.method == "GET" && (path.ends_with("/leases") || path.ends_with("leaders"));
-                is_list && !narrowing.iter().any(|part| format!("{query}&").contains(part))
-            })
-        };
-        no_command_reads_other_locks(&store, reads).await;
-        a_list_reads_them(&store, reads).await;
+    mod kubernetes {
+        use super::*;
+
+        #[tokio::test]
+        async fn on_leases() {
+            let mut namespace = Namespace::new("one-stream").await;
+            let proxy = namespace.behind_proxy();
+            let store = Store::from(namespace);
+            fill(&store).await;
+            // The notes of replicas and the operator's Lease have labels of their own.
+            let narrowing = ["fieldSelector=", "limit=1&", "%3Dreplica", "discovery%3Ddisabled"];
+            let reads = || {
+                proxy.count(|seen| {
+                    let (path, query) = seen.path.split_once('?').unwrap_or((&seen.path, ""));
+                    let is_list =
+                        seen.method == "GET" && (path.ends_with("/leases") || path.ends_with("leaders"));
+                    is_list && !narrowing.iter().any(|part| format!("{query}&").contains(part))
+                })
+            };
+            no_command_reads_other_locks(&store, reads).await;
+            a_list_reads_them(&store, reads).await;
+        }
     }
 }

@@ -256,16 +256,6 @@ mod long {
     use super::*;
 
     #[tokio::test]
-    async fn on_leases() {
-        all_cases(Store::kubernetes().await).await;
-    }
-
-    #[tokio::test]
-    async fn on_redis() {
-        all_cases(Store::redis().await).await;
-    }
-
-    #[tokio::test]
     async fn on_a_file() {
         all_cases(Store::file()).await;
     }
@@ -276,6 +266,24 @@ mod long {
         #[tokio::test]
         async fn on_one_server() {
             all_cases(Store::mongodb().await).await;
+        }
+    }
+
+    mod kubernetes {
+        use super::*;
+
+        #[tokio::test]
+        async fn on_leases() {
+            all_cases(Store::kubernetes().await).await;
+        }
+    }
+
+    mod redis {
+        use super::*;
+
+        #[tokio::test]
+        async fn on_redis() {
+            all_cases(Store::redis().await).await;
         }
     }
 }

@@ -249,28 +249,9 @@ mod long {
     use super::*;
 
     #[tokio::test]
-    async fn on_leases() {
-        let store = Store::kubernetes().await;
-        all_cases(&[store.options(), vec!["--name-prefix=shop".to_owned()]].concat()).await;
-    }
-
-    #[tokio::test]
     async fn on_a_file() {
         let store = Store::file();
         all_cases(&store.options()).await;
-    }
-
-    #[tokio::test]
-    async fn on_redis() {
-        let server = Redis::start("").await;
-        let page = include_str!("../../docs/stores/redis.md");
-        let rights = page.lines().find(|line| line.starts_with("ACL SETUSER")).unwrap();
-        server.ask::<()>(&rights.split(' ').collect::<Vec<_>>()).await;
-        all_cases(&[format!(
-            "--store=redis://locks:PASSWORD@127.0.0.1:{}",
-            server.port
-        )])
-        .await;
     }
 
     #[tokio::test]
@@ -341,5 +322,32 @@ mod long {
         eventually_within(PATIENCE, "both warn", async || warnings() == [1, 1, 0]).await;
         assert!(!runs[2].stderr().contains("another process"));
         end(runs.into()).await;
+    }
+
+    mod kubernetes {
+        use super::*;
+
+        #[tokio::test]
+        async fn on_leases() {
+            let store = Store::kubernetes().await;
+            all_cases(&[store.options(), vec!["--name-prefix=shop".to_owned()]].concat()).await;
+        }
+    }
+
+    mod redis {
+        use super::*;
+
+        #[tokio::test]
+        async fn on_redis() {
+            let server = Redis::start("").await;
+            let page = include_str!("../../docs/stores/redis.md");
+            let rights = page.lines().find(|line| line.starts_with("ACL SETUSER")).unwrap();
+            server.ask::<()>(&rights.split(' ').collect::<Vec<_>>()).await;
+            all_cases(&[format!(
+                "--store=redis://locks:PASSWORD@127.0.0.1:{}",
+                server.port
+            )])
+            .await;
+        }
     }
 }

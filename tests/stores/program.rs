@@ -53,42 +53,6 @@ async fn programs_of_one_user_share_a_file() {
     replaces_a_killed_leader("local").await;
 }
 
-#[cfg(target_os = "linux")]
-#[tokio::test]
-async fn the_debug_log_has_the_polls_of_a_standby_on_mongodb() {
-    let (mongo, home) = (crate::Mongo::start().await, tempfile::tempdir().unwrap());
-    let start = || {
-        let mut run = leasewarden(home.path(), &["run", "orders", "--ttl=1h", "--log=debug"]);
-        run.args(["--store", &mongo.url, "--", "sh", "-c", "echo; exec sleep 1000"]);
-        leasewarden_harness::Process::start(&mut run)
-    };
-    let mut leader = start();
-    leader.line().await;
-    start().logs(r#"operation="poll""#).await;
-}
-
-#[tokio::test]
-async fn status_lists_the_locks_of_all_masters_of_a_redis_cluster() {
-    let masters = crate::redis::cluster::<2>().await;
-    let store = format!("redis+cluster://127.0.0.1:{}", masters[0].port);
-    let locks = RedisLockService::new(&store).unwrap();
-    let names: BTreeSet<_> = (0..20).map(|number| format!("orders-{number}")).collect();
-    for name in &names {
-        let stream = StreamName::new(name).unwrap();
-        call(async || locks.try_acquire(&stream, &instance("a"), hour()).await)
-            .await
-            .unwrap();
-    }
-    let home = tempfile::tempdir().unwrap();
-    let output = output_with_redis(&mut leasewarden(
-        home.path(),
-        &["status", "--store", &store, "-o", "name"],
-    ))
-    .await;
-    let listed: BTreeSet<_> = output.stdout.lines().map(str::to_owned).collect();
-    assert_eq!(listed, names);
-}
-
 #[tokio::test]
 async fn a_file_in_the_home_folder_is_found_from_any_folder() {
     let home = tempfile::tempdir().unwrap();
@@ -174,13 +138,61 @@ async fn an_unknown_store_is_explained() {
     assert!(output.stderr.contains("--store must be"), "{output:?}");
 }
 
-mod long {
+mod mongodb {
     use super::*;
 
     #[cfg(target_os = "linux")]
     #[tokio::test]
-    async fn programs_share_redis() {
-        let server = crate::Redis::start("").await;
-        replaces_a_killed_leader(&server.url()).await;
+    async fn the_debug_log_has_the_polls_of_a_standby_on_mongodb() {
+        let (mongo, home) = (crate::Mongo::start().await, tempfile::tempdir().unwrap());
+        let start = || {
+            let mut run = leasewarden(home.path(), &["run", "orders", "--ttl=1h", "--log=debug"]);
+            run.args(["--store", &mongo.url, "--", "sh", "-c", "echo; exec sleep 1000"]);
+            leasewarden_harness::Process::start(&mut run)
+        };
+        let mut leader = start();
+        leader.line().await;
+        start().logs(r#"operation="poll""#).await;
+    }
+}
+
+mod redis {
+    use super::*;
+
+    #[tokio::test]
+    async fn status_lists_the_locks_of_all_masters_of_a_redis_cluster() {
+        let masters = crate::redis::cluster::<2>().await;
+        let store = format!("redis+cluster://127.0.0.1:{}", masters[0].port);
+        let locks = RedisLockService::new(&store).unwrap();
+        let names: BTreeSet<_> = (0..20).map(|number| format!("orders-{number}")).collect();
+        for name in &names {
+            let stream = StreamName::new(name).unwrap();
+            call(async || locks.try_acquire(&stream, &instance("a"), hour()).await)
+                .await
+                .unwrap();
+        }
+        let home = tempfile::tempdir().unwrap();
+        let output = output_with_redis(&mut leasewarden(
+            home.path(),
+            &["status", "--store", &store, "-o", "name"],
+        ))
+        .await;
+        let listed: BTreeSet<_> = output.stdout.lines().map(str::to_owned).collect();
+        assert_eq!(listed, names);
+    }
+}
+
+mod long {
+    use super::*;
+
+    mod redis {
+        use super::*;
+
+        #[cfg(target_os = "linux")]
+        #[tokio::test]
+        async fn programs_share_redis() {
+            let server = crate::Redis::start("").await;
+            replaces_a_killed_leader(&server.url()).await;
+        }
     }
 }

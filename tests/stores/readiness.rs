@@ -26,46 +26,55 @@ async fn check(url: &str, refusal: Option<&str>) {
     }
 }
 
-#[tokio::test]
-async fn a_replica_is_unready_while_redis_refuses_its_writes() {
-    let server = Redis::start("").await;
-    let url = |login| format!("redis://{login}@127.0.0.1:{}", server.port);
-    for user in [
-        "reader on >secret ~* &* +@all -hset",
-        "limited on >secret ~fw:lock:orders ~{fw:lock:orders}:token +@all",
-    ] {
-        let words: Vec<_> = ["ACL", "SETUSER"].into_iter().chain(user.split(' ')).collect();
-        server.ask::<()>(&words).await;
-    }
-    check(&url("limited:secret"), None).await;
-    check(&url("limited:wrong"), Some("USER:PASSWORD")).await;
-    check(&url("reader:secret"), Some("ACL SETUSER")).await;
-    server.ask::<()>(&["REPLICAOF", "127.0.0.1", "1"]).await;
-    check(
-        &format!("redis://127.0.0.1:{}", server.port),
-        Some("read only replica"),
-    )
-    .await;
-}
-
-mod long {
-    use leasewarden_harness::SecuredMongo;
-    use mongodb::bson::doc;
-
+mod redis {
     use super::*;
 
     #[tokio::test]
-    async fn a_replica_is_unready_while_mongodb_refuses_its_writes() {
-        let mongo = SecuredMongo::replica_set().await;
-        let may =
-            |actions: &[&str]| [doc! { "resource": { "db": "shop", "collection": "" }, "actions": actions }];
+    async fn a_replica_is_unready_while_redis_refuses_its_writes() {
+        let server = Redis::start("").await;
+        let url = |login| format!("redis://{login}@127.0.0.1:{}", server.port);
+        for user in [
+            "reader on >secret ~* &* +@all -hset",
+            "limited on >secret ~fw:lock:orders ~{fw:lock:orders}:token +@all",
+        ] {
+            let words: Vec<_> = ["ACL", "SETUSER"].into_iter().chain(user.split(' ')).collect();
+            server.ask::<()>(&words).await;
+        }
+        check(&url("limited:secret"), None).await;
+        check(&url("limited:wrong"), Some("USER:PASSWORD")).await;
+        check(&url("reader:secret"), Some("ACL SETUSER")).await;
+        server.ask::<()>(&["REPLICAOF", "127.0.0.1", "1"]).await;
         check(
-            &mongo
-                .user("writer", &may(&["find", "insert", "update", "remove"]))
-                .await,
-            None,
+            &format!("redis://127.0.0.1:{}", server.port),
+            Some("read only replica"),
         )
         .await;
-        check(&mongo.user("reader", &may(&["find"])).await, Some("_fw_locks")).await;
+    }
+}
+
+mod long {
+    use ::mongodb::bson::doc;
+    use leasewarden_harness::SecuredMongo;
+
+    use super::*;
+
+    mod mongodb {
+        use super::*;
+
+        #[tokio::test]
+        async fn a_replica_is_unready_while_mongodb_refuses_its_writes() {
+            let mongo = SecuredMongo::replica_set().await;
+            let may = |actions: &[&str]| {
+                [doc! { "resource": { "db": "shop", "collection": "" }, "actions": actions }]
+            };
+            check(
+                &mongo
+                    .user("writer", &may(&["find", "insert", "update", "remove"]))
+                    .await,
+                None,
+            )
+            .await;
+            check(&mongo.user("reader", &may(&["find"])).await, Some("_fw_locks")).await;
+        }
     }
 }

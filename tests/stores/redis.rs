@@ -20,14 +20,18 @@ mod long {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn valkey_keeps_the_contract() {
-        keeps_the_contract(Redis::start_program("valkey-server", "").await, "valkey").await;
-    }
-
-    #[tokio::test(flavor = "multi_thread")]
     async fn a_cluster_keeps_the_contract() {
         let [server] = cluster().await;
         keeps_the_contract(server, "redis+cluster").await;
+    }
+
+    mod valkey {
+        use super::*;
+
+        #[tokio::test(flavor = "multi_thread")]
+        async fn valkey_keeps_the_contract() {
+            keeps_the_contract(Redis::start_program("valkey-server", "").await, "valkey").await;
+        }
     }
 }
 

@@ -36,45 +36,49 @@ async fn doctor_says(option: &str, code: i32, advice: &str) {
     report.assert(code, advice);
 }
 
-#[tokio::test]
-async fn for_redis_and_an_api_server() {
-    let cases: [(fn(&mut CertificateParams), _, _); 4] = [
-        (as_from_plain_openssl, 1, PLAIN_OPENSSL),
-        (|it| it.subject_alt_names.clear(), 1, "add this name"),
-        (|it| it.not_after = date_time_ymd(2000, 1, 1), 1, "Renew"),
-        // This certificate follows the first advice.
-        (|it| it.is_ca = IsCa::ExplicitNoCa, 0, "accepts writes"),
-    ];
-    for (change, code, advice) in cases {
-        let file = self_signed(change);
-        let pem = file.path().display().to_string();
-        let server = Redis::start(&format!(
-            "tls-cert-file {pem}\ntls-key-file {pem}\ntls-auth-clients no"
-        ))
-        .await;
-        let address = format!("127.0.0.1:{}", server.port);
-        doctor_says(
-            &format!("--store=rediss://{address}?ssl_ca_certs={pem}"),
-            code,
-            advice,
-        )
-        .await;
-        if code != 0 {
-            // The handshake fails, so any server with TLS can stand for an API server.
-            let cluster = json!({"server": format!("https://{address}"), "certificate-authority": pem});
-            let config = json!({
-                "clusters": [{"name": "a", "cluster": cluster}],
-                "contexts": [{"name": "a", "context": {"cluster": "a"}}],
-                "current-context": "a",
-            });
-            let kubeconfig = NamedTempFile::new().unwrap();
-            std::fs::write(&kubeconfig, config.to_string()).unwrap();
+mod redis {
+    use super::*;
+
+    #[tokio::test]
+    async fn for_redis_and_an_api_server() {
+        let cases: [(fn(&mut CertificateParams), _, _); 4] = [
+            (as_from_plain_openssl, 1, PLAIN_OPENSSL),
+            (|it| it.subject_alt_names.clear(), 1, "add this name"),
+            (|it| it.not_after = date_time_ymd(2000, 1, 1), 1, "Renew"),
+            // This certificate follows the first advice.
+            (|it| it.is_ca = IsCa::ExplicitNoCa, 0, "accepts writes"),
+        ];
+        for (change, code, advice) in cases {
+            let file = self_signed(change);
+            let pem = file.path().display().to_string();
+            let server = Redis::start(&format!(
+                "tls-cert-file {pem}\ntls-key-file {pem}\ntls-auth-clients no"
+            ))
+            .await;
+            let address = format!("127.0.0.1:{}", server.port);
             doctor_says(
-                &format!("--kubeconfig={}", kubeconfig.path().display()),
+                &format!("--store=rediss://{address}?ssl_ca_certs={pem}"),
                 code,
                 advice,
             )
             .await;
+            if code != 0 {
+                // The handshake fails, so any server with TLS can stand for an API server.
+                let cluster = json!({"server": format!("https://{address}"), "certificate-authority": pem});
+                let config = json!({
+                    "clusters": [{"name": "a", "cluster": cluster}],
+                    "contexts": [{"name": "a", "context": {"cluster": "a"}}],
+                    "current-context": "a",
+                });
+                let kubeconfig = NamedTempFile::new().unwrap();
+                std::fs::write(&kubeconfig, config.to_string()).unwrap();
+                doctor_says(
+                    &format!("--kubeconfig={}", kubeconfig.path().display()),
+                    code,
+                    advice,
+                )
+                .await;
+            }
         }
     }
 }
@@ -82,18 +86,22 @@ async fn for_redis_and_an_api_server() {
 mod long {
     use super::*;
 
-    #[tokio::test]
-    async fn for_mongodb() {
-        let file = self_signed(as_from_plain_openssl);
-        let pem = file.path().display();
-        let [ca, certificate] =
-            ["tlsCAFile", "tlsCertificateKeyFile"].map(|option| format!("--{option}={pem}"));
-        let mongo = Mongo::start_with(&["--tlsMode=requireTLS", &ca, &certificate]).await;
-        doctor_says(
-            &format!("--store={}?tlsCAFile={pem}", mongo.url),
-            1,
-            PLAIN_OPENSSL,
-        )
-        .await;
+    mod mongodb {
+        use super::*;
+
+        #[tokio::test]
+        async fn for_mongodb() {
+            let file = self_signed(as_from_plain_openssl);
+            let pem = file.path().display();
+            let [ca, certificate] =
+                ["tlsCAFile", "tlsCertificateKeyFile"].map(|option| format!("--{option}={pem}"));
+            let mongo = Mongo::start_with(&["--tlsMode=requireTLS", &ca, &certificate]).await;
+            doctor_says(
+                &format!("--store={}?tlsCAFile={pem}", mongo.url),
+                1,
+                PLAIN_OPENSSL,
+            )
+            .await;
+        }
     }
 }

@@ -37,29 +37,37 @@ async fn exits_after_a_rotation(old: &str, new: &str, revoke: impl Future<Output
     restarted.logs("this process leads").await;
 }
 
-#[tokio::test]
-async fn run_and_serve_exit_when_redis_refuses_a_replaced_login() {
-    let server = Redis::start("").await;
-    for user in ["old", "new"] {
-        let create = ["ACL", "SETUSER", user, "on", ">secret", "~*", "&*", "+@all"];
-        server.ask::<()>(&create).await;
+mod redis {
+    use super::*;
+
+    #[tokio::test]
+    async fn run_and_serve_exit_when_redis_refuses_a_replaced_login() {
+        let server = Redis::start("").await;
+        for user in ["old", "new"] {
+            let create = ["ACL", "SETUSER", user, "on", ">secret", "~*", "&*", "+@all"];
+            server.ask::<()>(&create).await;
+        }
+        let url = |user| format!("redis://{user}:secret@127.0.0.1:{}", server.port);
+        exits_after_a_rotation(&url("old"), &url("new"), server.ask(&["ACL", "DELUSER", "old"])).await;
     }
-    let url = |user| format!("redis://{user}:secret@127.0.0.1:{}", server.port);
-    exits_after_a_rotation(&url("old"), &url("new"), server.ask(&["ACL", "DELUSER", "old"])).await;
 }
 
 mod long {
     use super::*;
 
-    #[tokio::test]
-    async fn run_and_serve_exit_when_mongodb_refuses_a_replaced_login() {
-        let mongo = SecuredMongo::replica_set().await;
-        let rights = [doc! {
-            "resource": { "db": "shop", "collection": "" },
-            "actions": ["find", "insert", "update", "remove", "createIndex", "changeStream"],
-        }];
-        let (old, new) = (mongo.user("old", &rights).await, mongo.user("new", &rights).await);
-        let revoke = async { drop(mongo.admin(doc! { "dropUser": "old" }).await) };
-        exits_after_a_rotation(&old, &new, revoke).await;
+    mod mongodb {
+        use super::*;
+
+        #[tokio::test]
+        async fn run_and_serve_exit_when_mongodb_refuses_a_replaced_login() {
+            let mongo = SecuredMongo::replica_set().await;
+            let rights = [doc! {
+                "resource": { "db": "shop", "collection": "" },
+                "actions": ["find", "insert", "update", "remove", "createIndex", "changeStream"],
+            }];
+            let (old, new) = (mongo.user("old", &rights).await, mongo.user("new", &rights).await);
+            let revoke = async { drop(mongo.admin(doc! { "dropUser": "old" }).await) };
+            exits_after_a_rotation(&old, &new, revoke).await;
+        }
     }
 }

@@ -30,51 +30,56 @@ async fn names_a_recent_refusal_or_else_the_outage(wait: impl AsyncFn(String, u6
 mod long {
     use super::*;
 
-    #[tokio::test]
-    async fn a_full_redis_with_an_expired_holder_does_not_skip_the_job_silently() {
-        let server = Redis::start("").await;
-        let (url, ttl) = (server.url(), Ttl::from_secs(2).unwrap());
-        let locks = RedisLockService::new(&url).unwrap();
-        call(async || locks.try_acquire(&orders(), &instance("old"), ttl).await)
-            .await
-            .unwrap();
-        tokio::time::sleep(ttl.as_duration()).await;
-        let mut connection = redis::Client::open(&*url).unwrap().get_connection().unwrap();
-        redis::cmd("CONFIG")
-            .arg(&["SET", "maxmemory", "1"])
-            .exec(&mut connection)
-            .unwrap();
-        for option in ["--no-wait", "--wait=0s"] {
-            let mut run = leasewarden(&["run", "orders", option, "-E0", "--ttl=2s", "--log=off"]);
-            let output = output_with_redis(run.args(["--store", &url, "--", "true"])).await;
-            assert!(output.stderr.contains("maxmemory"), "{output}");
-            output.assert(69, "");
+    mod redis {
+        use super::*;
+
+        #[tokio::test]
+        async fn a_full_redis_with_an_expired_holder_does_not_skip_the_job_silently() {
+            let server = Redis::start("").await;
+            let (url, ttl) = (server.url(), Ttl::from_secs(2).unwrap());
+            let locks = RedisLockService::new(&url).unwrap();
+            call(async || locks.try_acquire(&orders(), &instance("old"), ttl).await)
+                .await
+                .unwrap();
+            tokio::time::sleep(ttl.as_duration()).await;
+            let mut connection = ::redis::Client::open(&*url).unwrap().get_connection().unwrap();
+            ::redis::cmd("CONFIG")
+                .arg(&["SET", "maxmemory", "1"])
+                .exec(&mut connection)
+                .unwrap();
+            for option in ["--no-wait", "--wait=0s"] {
+                let mut run = leasewarden(&["run", "orders", option, "-E0", "--ttl=2s", "--log=off"]);
+                let output = output_with_redis(run.args(["--store", &url, "--", "true"])).await;
+                assert!(output.stderr.contains("maxmemory"), "{output}");
+                output.assert(69, "");
+            }
         }
-    }
 
-    #[tokio::test]
-    async fn run_names_a_full_redis_after_a_late_answer_but_not_after_an_outage() {
-        names_a_recent_refusal_or_else_the_outage(async |url, seconds| {
-            let wait = format!("--wait={seconds}s");
-            let mut run = leasewarden(&["run", "orders", &wait, "--log=off", "--store", &url, "--", "true"]);
-            let output = leasewarden_harness::output(&mut run).await;
-            assert_eq!(output.code(), Some(69), "{output}");
-            output.stderr
-        })
-        .await;
-    }
+        #[tokio::test]
+        async fn run_names_a_full_redis_after_a_late_answer_but_not_after_an_outage() {
+            names_a_recent_refusal_or_else_the_outage(async |url, seconds| {
+                let wait = format!("--wait={seconds}s");
+                let mut run =
+                    leasewarden(&["run", "orders", &wait, "--log=off", "--store", &url, "--", "true"]);
+                let output = leasewarden_harness::output(&mut run).await;
+                assert_eq!(output.code(), Some(69), "{output}");
+                output.stderr
+            })
+            .await;
+        }
 
-    #[tokio::test]
-    async fn serve_names_a_full_redis_after_a_late_answer_but_not_after_an_outage() {
-        names_a_recent_refusal_or_else_the_outage(async |url, seconds| {
-            let mut serve = leasewarden(&["serve", "--listen=127.0.0.1:0", "--log-format=json"]);
-            let server = Process::start(serve.args(["--store", &url]));
-            let lead = format!("http://{}/v1/streams/orders/lead", server.address().await);
-            let reply = post(&lead, &format!(r#"{{"wait_ms": {}}}"#, seconds * 1000)).await;
-            let ended = reply.body.lines().last().unwrap();
-            assert!(ended.contains(r#""code":"unknown""#), "{ended}");
-            ended.to_owned()
-        })
-        .await;
+        #[tokio::test]
+        async fn serve_names_a_full_redis_after_a_late_answer_but_not_after_an_outage() {
+            names_a_recent_refusal_or_else_the_outage(async |url, seconds| {
+                let mut serve = leasewarden(&["serve", "--listen=127.0.0.1:0", "--log-format=json"]);
+                let server = Process::start(serve.args(["--store", &url]));
+                let lead = format!("http://{}/v1/streams/orders/lead", server.address().await);
+                let reply = post(&lead, &format!(r#"{{"wait_ms": {}}}"#, seconds * 1000)).await;
+                let ended = reply.body.lines().last().unwrap();
+                assert!(ended.contains(r#""code":"unknown""#), "{ended}");
+                ended.to_owned()
+            })
+            .await;
+        }
     }
 }

@@ -162,58 +162,62 @@ impl Stores {
 mod long {
     use super::*;
 
-    #[tokio::test]
-    async fn leases_a_file_redis_and_mongodb_keep_the_same_records() {
-        let (stores, mut random) = (Stores::start().await, Rng::with_seed(SEED));
-        let (mut holder, mut work, mut most_failures) = (None, None::<WorkRecord>, 0);
-        let mut has_expired = false;
-        let mut tokens: [Option<FencingToken>; 4] = [None; 4];
-        for number in 0..STEPS {
-            let step = match number {
-                0 => Step::Send(Operation::Acquire, INSTANCES[0], None),
-                _ => choose(&mut random, holder, work.as_ref(), number),
-            };
-            println!("{number}: {step:?}");
-            if let Step::Send(operation, name, report) = step {
-                let (instance, ttl) = (InstanceId::new(name).unwrap(), Ttl::new(TTL).unwrap());
-                let replaces =
-                    pause_reason(name).is_some() && work.as_ref().is_some_and(|work| work.minimum_hold);
-                let requests = stores.all().into_iter().zip(tokens).map(async |(store, token)| {
-                    let request = LockRequest {
-                        report: report.clone(),
-                        replaces: token.filter(|_| replaces),
-                        ..LockRequest::new(operation, &stores.stream, &instance, ttl)
-                    };
-                    answer(async || store.lock_request(request.clone()).await).await
-                });
-                let answers = join_all(requests).await;
-                let is_ok = answers[0].is_ok();
-                assert!(
-                    answers.iter().all(|answer| answer.is_ok() == is_ok),
-                    "{answers:#?}"
-                );
-                if operation == Operation::Release {
-                    holder.take_if(|holder| *holder == name);
-                } else if is_ok {
-                    (holder, has_expired) = (Some(name), false);
-                    tokens = std::array::from_fn(|store| answers[store].as_ref().ok()?.as_ref()?.token);
+    mod all_stores {
+        use super::*;
+
+        #[tokio::test]
+        async fn leases_a_file_redis_and_mongodb_keep_the_same_records() {
+            let (stores, mut random) = (Stores::start().await, Rng::with_seed(SEED));
+            let (mut holder, mut work, mut most_failures) = (None, None::<WorkRecord>, 0);
+            let mut has_expired = false;
+            let mut tokens: [Option<FencingToken>; 4] = [None; 4];
+            for number in 0..STEPS {
+                let step = match number {
+                    0 => Step::Send(Operation::Acquire, INSTANCES[0], None),
+                    _ => choose(&mut random, holder, work.as_ref(), number),
+                };
+                println!("{number}: {step:?}");
+                if let Step::Send(operation, name, report) = step {
+                    let (instance, ttl) = (InstanceId::new(name).unwrap(), Ttl::new(TTL).unwrap());
+                    let replaces =
+                        pause_reason(name).is_some() && work.as_ref().is_some_and(|work| work.minimum_hold);
+                    let requests = stores.all().into_iter().zip(tokens).map(async |(store, token)| {
+                        let request = LockRequest {
+                            report: report.clone(),
+                            replaces: token.filter(|_| replaces),
+                            ..LockRequest::new(operation, &stores.stream, &instance, ttl)
+                        };
+                        answer(async || store.lock_request(request.clone()).await).await
+                    });
+                    let answers = join_all(requests).await;
+                    let is_ok = answers[0].is_ok();
+                    assert!(
+                        answers.iter().all(|answer| answer.is_ok() == is_ok),
+                        "{answers:#?}"
+                    );
+                    if operation == Operation::Release {
+                        holder.take_if(|holder| *holder == name);
+                    } else if is_ok {
+                        (holder, has_expired) = (Some(name), false);
+                        tokens = std::array::from_fn(|store| answers[store].as_ref().ok()?.as_ref()?.token);
+                    }
+                } else if !std::mem::replace(&mut has_expired, true) {
+                    // Expire only once. The service forgets a Lease that expired long ago, and the API server's clock would not prove it again.
+                    stores.leases.2.advance(TTL + Duration::from_secs(1));
+                    answer(async || stores.move_expiries().await).await.unwrap();
                 }
-            } else if !std::mem::replace(&mut has_expired, true) {
-                // Expire only once. The service forgets a Lease that expired long ago, and the API server's clock would not prove it again.
-                stores.leases.2.advance(TTL + Duration::from_secs(1));
-                answer(async || stores.move_expiries().await).await.unwrap();
+                let records = answer(async || stores.records().await).await.unwrap();
+                let [leases, others @ ..] = records.map(|work| comparable(work, holder));
+                for (store, other) in ["the file", "Redis", "MongoDB"].into_iter().zip(others) {
+                    assert_eq!(other, leases, "{store} and Leases differ after step {number}");
+                }
+                most_failures = most_failures.max(leases.as_ref().map_or(0, |work| work.failures));
+                work = leases;
             }
-            let records = answer(async || stores.records().await).await.unwrap();
-            let [leases, others @ ..] = records.map(|work| comparable(work, holder));
-            for (store, other) in ["the file", "Redis", "MongoDB"].into_iter().zip(others) {
-                assert_eq!(other, leases, "{store} and Leases differ after step {number}");
-            }
-            most_failures = most_failures.max(leases.as_ref().map_or(0, |work| work.failures));
-            work = leases;
+            assert!(
+                most_failures >= 5,
+                "the steps no longer cause a series of failures"
+            );
         }
-        assert!(
-            most_failures >= 5,
-            "the steps no longer cause a series of failures"
-        );
     }
 }

@@ -19,14 +19,6 @@ use crate::{
     shop::STREAM,
 };
 
-#[tokio::test]
-async fn on_leases_followers_miss_no_event_of_mongodb_under_faults() {
-    if env::var_os(REPLICA).is_some() {
-        return audit_without_transactions().await;
-    }
-    miss_no_event(&[("rust", Program::Rust), ("plain", Program::Test)]).await;
-}
-
 /// `examples/follow.rs`, with spreading, and with `run_each` instead of `run_in_transactions`.
 async fn audit_without_transactions() {
     tracing_subscriber::fmt().init();
@@ -57,4 +49,16 @@ async fn audit_without_transactions() {
     coordinator.start_all().unwrap();
     terminate.recv().await;
     coordinator.shutdown(Duration::from_secs(60)).await.unwrap();
+}
+
+mod kubernetes {
+    use super::*;
+
+    #[tokio::test]
+    async fn on_leases_followers_miss_no_event_of_mongodb_under_faults() {
+        if env::var_os(REPLICA).is_some() {
+            return audit_without_transactions().await;
+        }
+        miss_no_event(&[("rust", Program::Rust), ("plain", Program::Test)]).await;
+    }
 }

@@ -73,6 +73,7 @@ enum Locks {
 
 #[derive(Debug, Clone, Copy)]
 struct Row {
+    module: &'static str,
     name: &'static str,
     language: Language,
     work: Work,
@@ -83,8 +84,9 @@ struct Row {
 }
 
 macro_rules! table {
-    ($($name:ident: $language:ident $work:ident $watchdog:ident $manner:ident $event:ident $locks:ident;)*) => {
-        const ROWS: &[Row] = &[$(Row {
+    ($(mod $module:ident { $($name:ident: $language:ident $work:ident $watchdog:ident $manner:ident $event:ident $locks:ident;)* })*) => {
+        const ROWS: &[Row] = &[$($(Row {
+            module: stringify!($module),
             name: stringify!($name),
             language: Language::$language,
             work: Work::$work,
@@ -92,46 +94,58 @@ macro_rules! table {
             manner: Manner::$manner,
             event: Event::$event,
             locks: Locks::$locks,
-        }),*];
+        },)*)*];
 
-        $(#[tokio::test]
-        async fn $name() {
-            scenario::run(*ROWS.iter().find(|row| row.name == stringify!($name)).unwrap()).await;
+        $(mod $module {
+            use super::*;
+
+            $(#[tokio::test]
+            async fn $name() {
+                scenario::run(*ROWS.iter().find(|row| row.name == stringify!($name)).unwrap()).await;
+            })*
         })*
     };
 }
 
 table! {
-    python_mongodb_follower_loss:     Python   Follower  Watched    Waits   Loss     Leases;
-    python_mongodb_follower_restart:  Python   Follower  Unwatched  Waits   Restart  File;
-    python_mongodb_follower_silence:  Python   Follower  Watched    Raises  Silence  Leases;
-    python_mongodb_follower_pause:    Python   Follower  Unwatched  Raises  Pause    File;
-    python_mongodb_follower_sigterm:  Python   Follower  Watched    Waits   Sigterm  File;
-    python_service_restart:           Python   Service   Watched    Raises  Restart  File;
-    python_job_silence:               Python   Job       Unwatched  Waits   Silence  Leases;
-    python_service_pause:             Python   Service   Unwatched  Polls   Pause    File;
+    mod mongodb {
+        python_mongodb_follower_loss:     Python   Follower  Watched    Waits   Loss     Leases;
+        python_mongodb_follower_restart:  Python   Follower  Unwatched  Waits   Restart  File;
+        python_mongodb_follower_silence:  Python   Follower  Watched    Raises  Silence  Leases;
+        python_mongodb_follower_pause:    Python   Follower  Unwatched  Raises  Pause    File;
+        python_mongodb_follower_sigterm:  Python   Follower  Watched    Waits   Sigterm  File;
+    }
 
-    python_asyncio_service_loss:      Asyncio  Service   Watched    Waits   Loss     Leases;
-    python_asyncio_job_restart:       Asyncio  Job       Unwatched  Waits   Restart  File;
-    python_asyncio_service_silence:   Asyncio  Service   Unwatched  Raises  Silence  Leases;
-    python_asyncio_job_pause:         Asyncio  Job       Watched    Polls   Pause    Leases;
-    python_asyncio_service_sigterm:   Asyncio  Service   Unwatched  Raises  Sigterm  File;
+    mod redis {
+        node_service_silence_of_redis:    Node     Service   Watched    Polls   Silence  Redis;
+        java_job_silence_of_redis:        Java     Job       Watched    Raises  Silence  Redis;
+    }
 
-    node_job_loss:                    Node     Job       Watched    Waits   Loss     Leases;
-    node_service_restart:             Node     Service   Unwatched  Raises  Restart  File;
-    node_service_silence_of_redis:    Node     Service   Watched    Polls   Silence  Redis;
-    node_job_pause:                   Node     Job       Unwatched  Waits   Pause    File;
-    node_service_sigterm:             Node     Service   Watched    Polls   Sigterm  Leases;
+    mod others {
+        python_service_restart:           Python   Service   Watched    Raises  Restart  File;
+        python_job_silence:               Python   Job       Unwatched  Waits   Silence  Leases;
+        python_service_pause:             Python   Service   Unwatched  Polls   Pause    File;
 
-    java_service_loss:                Java     Service   Unwatched  Raises  Loss     Leases;
-    java_service_restart:             Java     Service   Watched    Waits   Restart  Leases;
-    java_job_silence_of_redis:        Java     Job       Watched    Raises  Silence  Redis;
-    java_service_pause:               Java     Service   Watched    Waits   Pause    File;
-    java_job_sigterm:                 Java     Job       Unwatched  Polls   Sigterm  Leases;
+        python_asyncio_service_loss:      Asyncio  Service   Watched    Waits   Loss     Leases;
+        python_asyncio_job_restart:       Asyncio  Job       Unwatched  Waits   Restart  File;
+        python_asyncio_service_silence:   Asyncio  Service   Unwatched  Raises  Silence  Leases;
+        python_asyncio_job_pause:         Asyncio  Job       Watched    Polls   Pause    Leases;
+        python_asyncio_service_sigterm:   Asyncio  Service   Unwatched  Raises  Sigterm  File;
 
-    bash_job_loss:                    Bash     Job       Unwatched  Polls   Loss     Leases;
-    bash_service_restart:             Bash     Service   Watched    Polls   Restart  File;
-    bash_job_silence:                 Bash     Job       Watched    Waits   Silence  Leases;
-    bash_service_pause:               Bash     Service   Unwatched  Raises  Pause    File;
-    bash_service_sigterm:             Bash     Service   Unwatched  Waits   Sigterm  File;
+        node_job_loss:                    Node     Job       Watched    Waits   Loss     Leases;
+        node_service_restart:             Node     Service   Unwatched  Raises  Restart  File;
+        node_job_pause:                   Node     Job       Unwatched  Waits   Pause    File;
+        node_service_sigterm:             Node     Service   Watched    Polls   Sigterm  Leases;
+
+        java_service_loss:                Java     Service   Unwatched  Raises  Loss     Leases;
+        java_service_restart:             Java     Service   Watched    Waits   Restart  Leases;
+        java_service_pause:               Java     Service   Watched    Waits   Pause    File;
+        java_job_sigterm:                 Java     Job       Unwatched  Polls   Sigterm  Leases;
+
+        bash_job_loss:                    Bash     Job       Unwatched  Polls   Loss     Leases;
+        bash_service_restart:             Bash     Service   Watched    Polls   Restart  File;
+        bash_job_silence:                 Bash     Job       Watched    Waits   Silence  Leases;
+        bash_service_pause:               Bash     Service   Unwatched  Raises  Pause    File;
+        bash_service_sigterm:             Bash     Service   Unwatched  Waits   Sigterm  File;
+    }
 }

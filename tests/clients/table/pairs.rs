@@ -48,15 +48,11 @@ fn each_possible_pair_has_a_row() {
     assert!(missing.is_empty(), "no row has {missing:?}");
 }
 
-/// `hack/test.sh` finds a test's servers by its name.
+/// `hack/test.sh` finds a test's servers by its module.
 #[test]
 fn each_row_names_its_servers() {
     for row in ROWS {
-        assert_eq!(
-            row.name.contains("mongodb"),
-            row.work == Work::Follower,
-            "{row:?}"
-        );
-        assert_eq!(row.name.contains("redis"), row.locks == Locks::Redis, "{row:?}");
+        assert_eq!(row.module == "mongodb", row.work == Work::Follower, "{row:?}");
+        assert_eq!(row.module == "redis", row.locks == Locks::Redis, "{row:?}");
     }
 }

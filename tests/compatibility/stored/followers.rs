@@ -73,43 +73,6 @@ struct Expected {
     is_blocked: bool,
 }
 
-#[tokio::test]
-async fn each_checkpoint_is_resumed_and_each_dead_letter_is_replayed_in_mongodb() {
-    let mongo = Mongo::replica_set().await;
-    let client = mongo.collection("orders").await.client().clone();
-    for (number, file) in files("followers.json").into_iter().enumerate() {
-        let text = fs::read_to_string(&file).unwrap();
-        let text = text.replace("<9 MB>", &"x".repeat(9_000_000));
-        for case in serde_json::from_str::<Vec<Case>>(&text).unwrap() {
-            println!("with {} of {}", case.name, file.display());
-            let shop = client.database(&format!("{number}-{}", case.name));
-            let stream = case.checkpoint["_id"].as_str().unwrap();
-            load(&case, &shop).await;
-
-            let url = mongo.url.replace("/shop?", &format!("/{}?", shop.name()));
-            let mut show = leasewarden(&["checkpoint", stream, "-ojson", "--mongodb", &url]);
-            let shown = output(&mut show).await.json();
-            assert_eq!(
-                shown["lastError"]["blocks"] == true,
-                case.expected.is_blocked,
-                "{shown}"
-            );
-            assert_eq!(
-                shown["lastError"]["message"],
-                case.checkpoint["lastError"]["message"]
-            );
-            assert_eq!(
-                shown["deadLetters"]["count"],
-                case.expected.replays.len(),
-                "{shown}"
-            );
-
-            assert_eq!(follow(&case, &shop, stream).await, case.expected.handles);
-            assert_eq!(replay(&shop, stream).await, case.expected.replays);
-        }
-    }
-}
-
 /// Repeats the writes, and stores the checkpoint and the dead letters.
 async fn load(case: &Case, shop: &Database) {
     let orders_uuid = HEXUPPER.encode(&create_collection(shop, "orders").await);
@@ -228,4 +191,45 @@ fn describe(event: &ChangeStreamEvent<Document>) -> String {
     let length = |fields: &Document| fields.get_str("text").map_or(0, str::len);
     let whole = event.full_document.as_ref().map_or(0, length);
     format!("{name} with {whole} and {} bytes", length(&update.updated_fields))
+}
+
+mod mongodb {
+    use super::*;
+
+    #[tokio::test]
+    async fn each_checkpoint_is_resumed_and_each_dead_letter_is_replayed_in_mongodb() {
+        let mongo = Mongo::replica_set().await;
+        let client = mongo.collection("orders").await.client().clone();
+        for (number, file) in files("followers.json").into_iter().enumerate() {
+            let text = fs::read_to_string(&file).unwrap();
+            let text = text.replace("<9 MB>", &"x".repeat(9_000_000));
+            for case in serde_json::from_str::<Vec<Case>>(&text).unwrap() {
+                println!("with {} of {}", case.name, file.display());
+                let shop = client.database(&format!("{number}-{}", case.name));
+                let stream = case.checkpoint["_id"].as_str().unwrap();
+                load(&case, &shop).await;
+
+                let url = mongo.url.replace("/shop?", &format!("/{}?", shop.name()));
+                let mut show = leasewarden(&["checkpoint", stream, "-ojson", "--mongodb", &url]);
+                let shown = output(&mut show).await.json();
+                assert_eq!(
+                    shown["lastError"]["blocks"] == true,
+                    case.expected.is_blocked,
+                    "{shown}"
+                );
+                assert_eq!(
+                    shown["lastError"]["message"],
+                    case.checkpoint["lastError"]["message"]
+                );
+                assert_eq!(
+                    shown["deadLetters"]["count"],
+                    case.expected.replays.len(),
+                    "{shown}"
+                );
+
+                assert_eq!(follow(&case, &shop, stream).await, case.expected.handles);
+                assert_eq!(replay(&shop, stream).await, case.expected.replays);
+            }
+        }
+    }
 }

@@ -24,21 +24,6 @@ async fn all_leases_are_shown_respected_and_continued() {
 }
 
 #[tokio::test]
-async fn all_locks_in_redis_are_shown_respected_and_continued() {
-    let server = Redis::start("").await;
-    check_all("redis.json", async |fixture| load::redis(fixture, &server).await).await;
-}
-
-#[tokio::test]
-async fn all_locks_in_mongodb_are_shown_respected_and_continued() {
-    let server = Mongo::start().await;
-    check_all("mongodb.json", async |fixture| {
-        load::mongodb(fixture, &server).await
-    })
-    .await;
-}
-
-#[tokio::test]
 async fn all_locks_in_a_file_are_shown_respected_and_continued() {
     check_all("sqlite.sql", async |fixture| load::sqlite(fixture)).await;
 }
@@ -174,4 +159,27 @@ async fn finish(command: &mut Command, code: i32) -> Result<String, TimedOut> {
     }
     assert_eq!(output.code(), Some(code), "{output}");
     Ok(output.stdout)
+}
+
+mod redis {
+    use super::*;
+
+    #[tokio::test]
+    async fn all_locks_in_redis_are_shown_respected_and_continued() {
+        let server = Redis::start("").await;
+        check_all("redis.json", async |fixture| load::redis(fixture, &server).await).await;
+    }
+}
+
+mod mongodb {
+    use super::*;
+
+    #[tokio::test]
+    async fn all_locks_in_mongodb_are_shown_respected_and_continued() {
+        let server = Mongo::start().await;
+        check_all("mongodb.json", async |fixture| {
+            load::mongodb(fixture, &server).await
+        })
+        .await;
+    }
 }

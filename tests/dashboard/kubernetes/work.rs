@@ -74,44 +74,6 @@ async fn a_job_is_idle_and_its_minimum_hold_ends_as_released() {
 }
 
 #[tokio::test]
-async fn the_streams_of_a_deleted_namespace_go() {
-    let (streams, _proxy) = Streams::in_leases().await;
-    let namespace = streams.namespace();
-    streams.lead("orders", "a").await;
-    let dashboard = streams.dashboard(&[]).await;
-    let open = format!("open={}/orders", namespace.name());
-    dashboard.view(&open, |view| view["open"].is_object()).await;
-    streams.release("orders", "a").await;
-    namespace.delete("orders").await;
-    let view = dashboard.view(&open, |view| view["total"] == 0).await;
-    assert_eq!(
-        json!([view["filters"], view["namespaces"], view["open"]]),
-        json!([{}, [], null])
-    );
-
-    // If only the Lease was deleted, it comes back with the earlier leaders.
-    streams.lead("orders", "b").await;
-    dashboard
-        .view("", |view| first(view)["terms"][1]["holder"] == "a")
-        .await;
-
-    let namespaces = Api::<Namespace>::all(namespace.client.clone());
-    namespaces
-        .delete(namespace.name(), &DeleteParams::default())
-        .await
-        .unwrap();
-    // The control plane of the tests may have no controller that empties the namespace.
-    let leases = namespace.api::<Lease>();
-    leases
-        .delete_collection(&DeleteParams::default(), &ListParams::default())
-        .await
-        .unwrap();
-    dashboard
-        .view("", |view| view["total"] == 0 && view["whyEmpty"].is_string())
-        .await;
-}
-
-#[tokio::test]
 async fn a_stall_is_named() {
     let (streams, _proxy) = Streams::in_leases().await;
     let dashboard = streams.dashboard(&[]).await;
@@ -165,6 +127,48 @@ async fn a_stream_needs_a_leader_only_while_it_is_declared() {
         objects.delete(name, &DeleteParams::default()).await.unwrap();
     }
     shows(json!([["started", "Leading"], ["stopped", "Idle"]])).await;
+}
+
+mod own_cluster {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_streams_of_a_deleted_namespace_go() {
+        let (streams, _proxy) = Streams::in_leases().await;
+        let namespace = streams.namespace();
+        streams.lead("orders", "a").await;
+        let dashboard = streams.dashboard(&[]).await;
+        let open = format!("open={}/orders", namespace.name());
+        dashboard.view(&open, |view| view["open"].is_object()).await;
+        streams.release("orders", "a").await;
+        namespace.delete("orders").await;
+        let view = dashboard.view(&open, |view| view["total"] == 0).await;
+        assert_eq!(
+            json!([view["filters"], view["namespaces"], view["open"]]),
+            json!([{}, [], null])
+        );
+
+        // If only the Lease was deleted, it comes back with the earlier leaders.
+        streams.lead("orders", "b").await;
+        dashboard
+            .view("", |view| first(view)["terms"][1]["holder"] == "a")
+            .await;
+
+        let namespaces = Api::<Namespace>::all(namespace.client.clone());
+        namespaces
+            .delete(namespace.name(), &DeleteParams::default())
+            .await
+            .unwrap();
+        // The control plane of the tests may have no controller that empties the namespace.
+        let leases = namespace.api::<Lease>();
+        leases
+            .delete_collection(&DeleteParams::default(), &ListParams::default())
+            .await
+            .unwrap();
+        dashboard
+            .view("", |view| view["total"] == 0 && view["whyEmpty"].is_string())
+            .await;
+    }
 }
 
 mod long {

@@ -2,13 +2,13 @@
 
 use std::{process::Stdio, sync::Arc, time::Duration};
 
+use ::mongodb::bson::doc;
 use futures_util::future::join_all;
 use leasewarden::{LeaderElector, Leadership, LockService, Ttl, election::ElectionEvent};
 use leasewarden_harness::{
     Containers, LIMIT, Mongo, Process, Redis, Signal, Standstill, Store, blocking, eventually, is_stopped,
     output, within,
 };
-use mongodb::bson::doc;
 use serde_json::Value;
 use tokio::{select, sync::Notify, time::sleep};
 
@@ -294,34 +294,6 @@ async fn each_end_is_true_or_unknown(store: Store, delete: impl AsyncFn(&Store, 
 }
 
 #[tokio::test]
-async fn on_leases() {
-    each_end_is_true_or_unknown(Store::kubernetes().await, async |store, stream| {
-        store.namespace().unwrap().delete(stream).await;
-    })
-    .await;
-}
-
-#[tokio::test]
-async fn in_redis() {
-    let server = Redis::start("").await;
-    each_end_is_true_or_unknown(Store::at(&server.url(), ()), async |_, stream| {
-        let keys = [format!("fw:lock:{stream}"), format!("{{fw:lock:{stream}}}:token")];
-        server.ask::<()>(&["DEL", &keys[0], &keys[1]]).await;
-    })
-    .await;
-}
-
-#[tokio::test]
-async fn in_mongodb() {
-    let server = Mongo::start().await;
-    each_end_is_true_or_unknown(Store::at(&server.url, ()), async |_, stream| {
-        let locks = server.collection("_fw_locks").await;
-        locks.delete_one(doc! { "_id": stream }).await.unwrap();
-    })
-    .await;
-}
-
-#[tokio::test]
 async fn in_a_file() {
     each_end_is_true_or_unknown(Store::file(), async |store, stream| {
         let file = open_file(store);
@@ -329,4 +301,44 @@ async fn in_a_file() {
             .unwrap();
     })
     .await;
+}
+
+mod kubernetes {
+    use super::*;
+
+    #[tokio::test]
+    async fn on_leases() {
+        each_end_is_true_or_unknown(Store::kubernetes().await, async |store, stream| {
+            store.namespace().unwrap().delete(stream).await;
+        })
+        .await;
+    }
+}
+
+mod redis {
+    use super::*;
+
+    #[tokio::test]
+    async fn in_redis() {
+        let server = Redis::start("").await;
+        each_end_is_true_or_unknown(Store::at(&server.url(), ()), async |_, stream| {
+            let keys = [format!("fw:lock:{stream}"), format!("{{fw:lock:{stream}}}:token")];
+            server.ask::<()>(&["DEL", &keys[0], &keys[1]]).await;
+        })
+        .await;
+    }
+}
+
+mod mongodb {
+    use super::*;
+
+    #[tokio::test]
+    async fn in_mongodb() {
+        let server = Mongo::start().await;
+        each_end_is_true_or_unknown(Store::at(&server.url, ()), async |_, stream| {
+            let locks = server.collection("_fw_locks").await;
+            locks.delete_one(doc! { "_id": stream }).await.unwrap();
+        })
+        .await;
+    }
 }

@@ -85,57 +85,6 @@ mod long {
     use super::*;
 
     #[tokio::test]
-    async fn helm3_and_4_declare_a_stream_that_runs_as_the_docs_say() {
-        let stage = Stage::new("adoption-helm").await;
-        let options = |version: &str| {
-            let mut rows = include_str!("../../../docs/status.md").lines();
-            let row = rows.find_map(|row| row.strip_prefix(&format!("| {version} | `")));
-            row.unwrap().trim_end_matches("` |")
-        };
-        let helm4 = leasewarden_controlplane::locate("helm").unwrap();
-        for (helm, stream, name, options) in [
-            (Path::new("helm3"), "a3", "a3-stream", ""),
-            (Path::new("helm3"), "b3", "b3", options("3.19")),
-            (helm4.as_path(), "a4", "a4-stream", ""),
-            (helm4.as_path(), "b4", "b4", options("4")),
-        ] {
-            let chart = stage.ns.folder().join(stream);
-            let mut object = recipe(stream);
-            object["metadata"]["name"] = name.into();
-            std::fs::create_dir_all(chart.join("templates")).unwrap();
-            std::fs::write(
-                chart.join("Chart.yaml"),
-                "{apiVersion: v2, name: shop, version: 1.0.0}",
-            )
-            .unwrap();
-            std::fs::write(chart.join("templates/stream.yaml"), object.to_string()).unwrap();
-            let upgrade = async |options: &str| {
-                let mut helm = command(helm);
-                helm.args([
-                    "upgrade",
-                    "--install",
-                    "--disable-openapi-validation",
-                    "-n",
-                    stage.ns.name(),
-                    stream,
-                ])
-                .arg(&chart)
-                .args(options.split_whitespace())
-                .env("KUBECONFIG", stage.control_plane.kubeconfig_path())
-                .env("HOME", stage.ns.folder());
-                output(&mut helm).await.success();
-            };
-            let uid = stage.discovered(stream).await;
-            upgrade(options).await;
-            stage.holder_is(name, Some("a")).await;
-            assert_eq!(stage.is_declared(name, stream).await.uid() == uid, name == stream);
-            if name == stream {
-                upgrade("").await;
-            }
-        }
-    }
-
-    #[tokio::test]
     async fn each_way_to_apply_or_change_a_spec_adopts_the_object() {
         let mut stage = Stage::empty("adoption").await;
         stage.start(&SERVES);
@@ -189,5 +138,60 @@ mod long {
         eventually("it is ready", async || operator.get("/readyz").await.0 == 200).await;
         grant(&stage, None, &user).await;
         stage.operator().says("no longer deleted with its Lease").await;
+    }
+
+    mod helm3 {
+        use super::*;
+
+        #[tokio::test]
+        async fn helm3_and_4_declare_a_stream_that_runs_as_the_docs_say() {
+            let stage = Stage::new("adoption-helm").await;
+            let options = |version: &str| {
+                let mut rows = include_str!("../../../docs/status.md").lines();
+                let row = rows.find_map(|row| row.strip_prefix(&format!("| {version} | `")));
+                row.unwrap().trim_end_matches("` |")
+            };
+            let helm4 = leasewarden_controlplane::locate("helm").unwrap();
+            for (helm, stream, name, options) in [
+                (Path::new("helm3"), "a3", "a3-stream", ""),
+                (Path::new("helm3"), "b3", "b3", options("3.19")),
+                (helm4.as_path(), "a4", "a4-stream", ""),
+                (helm4.as_path(), "b4", "b4", options("4")),
+            ] {
+                let chart = stage.ns.folder().join(stream);
+                let mut object = recipe(stream);
+                object["metadata"]["name"] = name.into();
+                std::fs::create_dir_all(chart.join("templates")).unwrap();
+                std::fs::write(
+                    chart.join("Chart.yaml"),
+                    "{apiVersion: v2, name: shop, version: 1.0.0}",
+                )
+                .unwrap();
+                std::fs::write(chart.join("templates/stream.yaml"), object.to_string()).unwrap();
+                let upgrade = async |options: &str| {
+                    let mut helm = command(helm);
+                    helm.args([
+                        "upgrade",
+                        "--install",
+                        "--disable-openapi-validation",
+                        "-n",
+                        stage.ns.name(),
+                        stream,
+                    ])
+                    .arg(&chart)
+                    .args(options.split_whitespace())
+                    .env("KUBECONFIG", stage.control_plane.kubeconfig_path())
+                    .env("HOME", stage.ns.folder());
+                    output(&mut helm).await.success();
+                };
+                let uid = stage.discovered(stream).await;
+                upgrade(options).await;
+                stage.holder_is(name, Some("a")).await;
+                assert_eq!(stage.is_declared(name, stream).await.uid() == uid, name == stream);
+                if name == stream {
+                    upgrade("").await;
+                }
+            }
+        }
     }
 }

@@ -266,37 +266,41 @@ async fn odd_leases_do_no_harm() {
 mod long {
     use super::*;
 
-    #[tokio::test]
-    async fn a_deleted_namespace_is_not_reported_as_a_missing_permission() {
-        let mut stage = Stage::new("ends").await;
-        assert!(
-            !stage.control_plane.is_existing(),
-            "the finalizer below is only for a cluster of our own"
-        );
-        stage.instance("a").acquire("orders", HOUR).await;
-        stage.holder_is("orders", Some("a")).await;
-        // A finalizer keeps the Lease, so that it exists longer than its object.
-        stage
-            .patch_lease(
-                "orders",
-                json!({"metadata": {"finalizers": ["leasewarden.dev/test"]}}),
-            )
+    mod own_cluster {
+        use super::*;
+
+        #[tokio::test]
+        async fn a_deleted_namespace_is_not_reported_as_a_missing_permission() {
+            let mut stage = Stage::new("ends").await;
+            assert!(
+                !stage.control_plane.is_existing(),
+                "the finalizer below is only for a cluster of our own"
+            );
+            stage.instance("a").acquire("orders", HOUR).await;
+            stage.holder_is("orders", Some("a")).await;
+            // A finalizer keeps the Lease, so that it exists longer than its object.
+            stage
+                .patch_lease(
+                    "orders",
+                    json!({"metadata": {"finalizers": ["leasewarden.dev/test"]}}),
+                )
+                .await;
+            Api::<Namespace>::all(stage.ns.client.clone())
+                .delete(stage.ns.name(), &DeleteParams::default())
+                .await
+                .unwrap();
+            stage.object_goes("orders").await;
+            stage
+                .patch_lease("orders", json!({"metadata": {"finalizers": null}}))
+                .await;
+            eventually("the Lease is gone", || async {
+                let left = stage.leases().get_opt("orders").await.unwrap();
+                left.is_none().then_some(())
+            })
             .await;
-        Api::<Namespace>::all(stage.ns.client.clone())
-            .delete(stage.ns.name(), &DeleteParams::default())
-            .await
-            .unwrap();
-        stage.object_goes("orders").await;
-        stage
-            .patch_lease("orders", json!({"metadata": {"finalizers": null}}))
-            .await;
-        eventually("the Lease is gone", || async {
-            let left = stage.leases().get_opt("orders").await.unwrap();
-            left.is_none().then_some(())
-        })
-        .await;
-        assert_eq!(stage.operator().ends_after(Signal::TERM).await.code(), Some(0));
-        let log = stage.operator().stderr();
-        assert!(!log.contains("missing permission"), "{log}");
+            assert_eq!(stage.operator().ends_after(Signal::TERM).await.code(), Some(0));
+            let log = stage.operator().stderr();
+            assert!(!log.contains("missing permission"), "{log}");
+        }
     }
 }

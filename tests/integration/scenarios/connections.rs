@@ -178,46 +178,6 @@ mod long {
     use super::*;
 
     #[tokio::test]
-    async fn scenario_03_leaders_and_standbys_leave_an_api_server_that_has_lost_its_etcd() {
-        log::begin();
-        let servers = TwoServers::start().await;
-        let direct = LeaseLockService::builder(servers.config.clone()).build().unwrap();
-        // The test is over long before this TTL.
-        let released = Replica::of("no-etcd-released", direct, "b", 3600).leads().await;
-        let (standby, of_standby) = servers.process("no-etcd-released", 3600).await;
-        let standby = standby.stands_by().await;
-
-        // The connections that a stall opens lead to the same server.
-        let (early, of_early) = servers.process("no-etcd-early", 30).await;
-        let after_a_stall = early.leads().await;
-        let before = of_early.opened();
-        servers.healthy.pause_etcd().await.unwrap();
-        eventually("two more connections", async || of_early.opened() >= before + 2).await;
-        servers.healthy.resume_etcd().await.unwrap();
-        let (late, of_late) = servers.process("no-etcd-late", 30).await;
-        let without_a_stall = late.leads().await;
-        // The first may be the one that was stalled.
-        early.renews(2).await;
-
-        servers.to_etcd.lead_to(None);
-        servers.to_etcd.freeze.send_replace(());
-        for balancer in [&of_standby, &of_early, &of_late] {
-            balancer.lead_to(Some(address_of(&servers.healthy)));
-        }
-        released.release().await;
-        let (_taken, (), ()) = tokio::join!(standby.leads(), early.renews(2), late.renews(1));
-        assert!(after_a_stall.is_valid() && without_a_stall.is_valid());
-        assert_ne!(log::lines(&["no-etcd-late", "has not answered"]), [""; 0]);
-        assert_eq!(log::lines(&["no-etcd-", "webhook"]), [""; 0]);
-        eventually("the replaced connections close", async || {
-            of_standby.open() == 1 && of_early.open() == 1
-        })
-        .await;
-        // It would not stop without its etcd.
-        servers.broken.kill_apiserver().await.unwrap();
-    }
-
-    #[tokio::test]
     async fn scenario_03_frozen_http2_connections_delay_neither_a_renewal_nor_the_news_of_a_release() {
         let ns = Namespace::new("frozen").await;
         let wire = Wire::new(address_of(ControlPlane::shared().await)).await;
@@ -259,5 +219,49 @@ mod long {
         let before = *starts.borrow();
         wire.freeze.send_replace(());
         eventually("a new controller", async || *starts.borrow() > before).await;
+    }
+
+    mod own_cluster {
+        use super::*;
+
+        #[tokio::test]
+        async fn scenario_03_leaders_and_standbys_leave_an_api_server_that_has_lost_its_etcd() {
+            log::begin();
+            let servers = TwoServers::start().await;
+            let direct = LeaseLockService::builder(servers.config.clone()).build().unwrap();
+            // The test is over long before this TTL.
+            let released = Replica::of("no-etcd-released", direct, "b", 3600).leads().await;
+            let (standby, of_standby) = servers.process("no-etcd-released", 3600).await;
+            let standby = standby.stands_by().await;
+
+            // The connections that a stall opens lead to the same server.
+            let (early, of_early) = servers.process("no-etcd-early", 30).await;
+            let after_a_stall = early.leads().await;
+            let before = of_early.opened();
+            servers.healthy.pause_etcd().await.unwrap();
+            eventually("two more connections", async || of_early.opened() >= before + 2).await;
+            servers.healthy.resume_etcd().await.unwrap();
+            let (late, of_late) = servers.process("no-etcd-late", 30).await;
+            let without_a_stall = late.leads().await;
+            // The first may be the one that was stalled.
+            early.renews(2).await;
+
+            servers.to_etcd.lead_to(None);
+            servers.to_etcd.freeze.send_replace(());
+            for balancer in [&of_standby, &of_early, &of_late] {
+                balancer.lead_to(Some(address_of(&servers.healthy)));
+            }
+            released.release().await;
+            let (_taken, (), ()) = tokio::join!(standby.leads(), early.renews(2), late.renews(1));
+            assert!(after_a_stall.is_valid() && without_a_stall.is_valid());
+            assert_ne!(log::lines(&["no-etcd-late", "has not answered"]), [""; 0]);
+            assert_eq!(log::lines(&["no-etcd-", "webhook"]), [""; 0]);
+            eventually("the replaced connections close", async || {
+                of_standby.open() == 1 && of_early.open() == 1
+            })
+            .await;
+            // It would not stop without its etcd.
+            servers.broken.kill_apiserver().await.unwrap();
+        }
     }
 }

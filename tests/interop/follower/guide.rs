@@ -87,23 +87,6 @@ async fn the_first_python_program_resumes_after_a_handover_in_mongodb() {
     the_first_program_resumes(Desk::new(&Manual::today(), &mongo, "shop").await).await;
 }
 
-#[tokio::test]
-async fn the_python_programs_of_the_previous_release_work_on_mongodb() {
-    let (mongo, manual) = (replica_set(&[]).await, Manual(Release::previous().source()));
-    let desk = async |name| Desk::new(&manual, &mongo, name).await;
-    tokio::join!(
-        async {
-            the_first_program_resumes(desk("shop").await).await;
-            a_rebuild_backs_off_and_gets_past_bad_orders(desk("mirror").await).await;
-        },
-        async {
-            dead_letters_are_replayed(desk("letters").await).await;
-            the_hook_outwaits_each_timeout_and_retries_other_errors(desk("hook").await).await;
-            the_parts_share_the_events(desk("parts").await).await;
-        },
-    );
-}
-
 /// `parts.rs` has the cases for today's program.
 async fn the_parts_share_the_events(desk: Desk) {
     let mut program = desk
@@ -275,4 +258,25 @@ async fn a_rebuild_backs_off_and_gets_past_bad_orders(desk: Desk) {
         .await
         .unwrap();
     has_copied(&[2]).await;
+}
+
+mod previous_release {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_python_programs_of_the_previous_release_work_on_mongodb() {
+        let (mongo, manual) = (replica_set(&[]).await, Manual(Release::previous().source()));
+        let desk = async |name| Desk::new(&manual, &mongo, name).await;
+        tokio::join!(
+            async {
+                the_first_program_resumes(desk("shop").await).await;
+                a_rebuild_backs_off_and_gets_past_bad_orders(desk("mirror").await).await;
+            },
+            async {
+                dead_letters_are_replayed(desk("letters").await).await;
+                the_hook_outwaits_each_timeout_and_retries_other_errors(desk("hook").await).await;
+                the_parts_share_the_events(desk("parts").await).await;
+            },
+        );
+    }
 }

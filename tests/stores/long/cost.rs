@@ -98,48 +98,6 @@ async fn on_a_server(port: u16, url: impl Fn(u16) -> String, column: usize, requ
     assert_eq!(has_notes, [false, false, true, true]);
 }
 
-#[tokio::test]
-async fn on_leases() {
-    let mut namespace = Namespace::new("cost").await;
-    let (mut proxies, mut processes) = (Vec::new(), Vec::new());
-    for (index, (role, line)) in ROLES.into_iter().enumerate() {
-        let proxy = namespace.proxy();
-        namespace.kubeconfig = namespace.folder().join(format!("kubeconfig-{index}"));
-        proxy.write_kubeconfig(&namespace.kubeconfig).unwrap();
-        processes.push(start(namespace.command(&[]), role, line).await);
-        eventually("it watches the notes and its lock", async || {
-            proxy.count(|seen| seen.path.contains("watch=true")) >= 2
-        })
-        .await;
-        proxies.push(proxy);
-    }
-    stay_within([0, 1, 2, 3].map(|index| {
-        let (role, proxy) = (ROLES[index].0, &proxies[index]);
-        (role, documented(role, 0), move || proxy.count(|_| true))
-    }))
-    .await;
-}
-
-/// With a replica set, because only that has the requests of a change stream.
-#[tokio::test]
-async fn on_mongodb() {
-    let mongo = Mongo::replica_set().await;
-    let url = |port| format!("mongodb://127.0.0.1:{port}/shop?directConnection=true");
-    on_a_server(mongo.members[0].port, url, 1, "$db\0\x05\0\0\0shop").await;
-}
-
-#[tokio::test]
-async fn on_redis() {
-    let server = Redis::start("").await;
-    on_a_server(
-        server.port,
-        |port| format!("redis://127.0.0.1:{port}"),
-        2,
-        "\r\nEVAL",
-    )
-    .await;
-}
-
 /// SQLite counts the writes in the header of a file. So a leader and its standby are counted together.
 #[tokio::test]
 async fn on_a_file() {
@@ -162,31 +120,85 @@ async fn on_a_file() {
     .await;
 }
 
-#[tokio::test]
-async fn one_replica_too_many_for_redis_says_so_and_still_leads() {
-    const FILL: &str = r#"for slot = 0, 199 do
+mod kubernetes {
+    use super::*;
+
+    #[tokio::test]
+    async fn on_leases() {
+        let mut namespace = Namespace::new("cost").await;
+        let (mut proxies, mut processes) = (Vec::new(), Vec::new());
+        for (index, (role, line)) in ROLES.into_iter().enumerate() {
+            let proxy = namespace.proxy();
+            namespace.kubeconfig = namespace.folder().join(format!("kubeconfig-{index}"));
+            proxy.write_kubeconfig(&namespace.kubeconfig).unwrap();
+            processes.push(start(namespace.command(&[]), role, line).await);
+            eventually("it watches the notes and its lock", async || {
+                proxy.count(|seen| seen.path.contains("watch=true")) >= 2
+            })
+            .await;
+            proxies.push(proxy);
+        }
+        stay_within([0, 1, 2, 3].map(|index| {
+            let (role, proxy) = (ROLES[index].0, &proxies[index]);
+            (role, documented(role, 0), move || proxy.count(|_| true))
+        }))
+        .await;
+    }
+}
+
+mod mongodb {
+    use super::*;
+
+    /// With a replica set, because only that has the requests of a change stream.
+    #[tokio::test]
+    async fn on_mongodb() {
+        let mongo = Mongo::replica_set().await;
+        let url = |port| format!("mongodb://127.0.0.1:{port}/shop?directConnection=true");
+        on_a_server(mongo.members[0].port, url, 1, "$db\0\x05\0\0\0shop").await;
+    }
+}
+
+mod redis {
+    use super::*;
+
+    #[tokio::test]
+    async fn on_redis() {
+        let server = Redis::start("").await;
+        on_a_server(
+            server.port,
+            |port| format!("redis://127.0.0.1:{port}"),
+            2,
+            "\r\nEVAL",
+        )
+        .await;
+    }
+
+    #[tokio::test]
+    async fn one_replica_too_many_for_redis_says_so_and_still_leads() {
+        const FILL: &str = r#"for slot = 0, 199 do
         redis.call('HSET', KEYS[1], slot, ARGV[1], slot .. ':writer', 'other', slot .. ':written', redis.call('TIME')[1] .. '000')
     end"#;
-    const NOTE: &str = r#"{"id":"other","name":"other","started":5,"sharesLoad":true,"reserve":false,
+        const NOTE: &str = r#"{"id":"other","name":"other","started":5,"sharesLoad":true,"reserve":false,
         "failures":0,"leads":"","standsBy":"AAAAAAAAAAI=","claims":[]}"#;
-    let server = Redis::start("").await;
-    let store = Store::at(&server.url(), ());
-    let mut round = 0;
-    // After a long stall, the notes have stopped counting, and the process gets a slot.
-    eventually("it is refused", async || {
-        round += 1;
-        let standstill = Standstill::watch();
-        server
-            .ask::<()>(&["EVAL", FILL, "1", "{fw:lock:}:token", NOTE])
+        let server = Redis::start("").await;
+        let store = Store::at(&server.url(), ());
+        let mut round = 0;
+        // After a long stall, the notes have stopped counting, and the process gets a slot.
+        eventually("it is refused", async || {
+            round += 1;
+            let standstill = Standstill::watch();
+            server
+                .ask::<()>(&["EVAL", FILL, "1", "{fw:lock:}:token", NOTE])
+                .await;
+            let line = format!("orders-{round} --spread --restart");
+            let process = start(store.command(&[]), "a leader", &line).await;
+            let is_refused = happens_within(WINDOW, async || {
+                process.stderr().contains("at most 200 replicas can spread")
+            })
             .await;
-        let line = format!("orders-{round} --spread --restart");
-        let process = start(store.command(&[]), "a leader", &line).await;
-        let is_refused = happens_within(WINDOW, async || {
-            process.stderr().contains("at most 200 replicas can spread")
+            assert!(is_refused || standstill.excuses("the replica was not refused, and another was started"));
+            is_refused
         })
         .await;
-        assert!(is_refused || standstill.excuses("the replica was not refused, and another was started"));
-        is_refused
-    })
-    .await;
+    }
 }

@@ -198,29 +198,37 @@ async fn scenario(mut a: Command, mut b: Command, admin: LeaderElector, cut_off_
     }
 }
 
-#[tokio::test]
-async fn on_leases() {
-    if let Ok(store) = env::var(REPLICA) {
-        return replica(&store).await;
+mod kubernetes {
+    use super::*;
+
+    #[tokio::test]
+    async fn on_leases() {
+        if let Ok(store) = env::var(REPLICA) {
+            return replica(&store).await;
+        }
+        let mut ns = Namespace::new("election").await;
+        let [mut a, mut b] = ["a", "b"].map(|name| start(name, ns.name()));
+        b.env("KUBECONFIG", &ns.kubeconfig);
+        let proxy = ns.behind_proxy();
+        a.env("KUBECONFIG", &ns.kubeconfig);
+        let cut_off = |is_cut| if is_cut { proxy.cut_all() } else { proxy.restore() };
+        scenario(a, b, LeaderElector::new(ns.locks()), cut_off).await;
     }
-    let mut ns = Namespace::new("election").await;
-    let [mut a, mut b] = ["a", "b"].map(|name| start(name, ns.name()));
-    b.env("KUBECONFIG", &ns.kubeconfig);
-    let proxy = ns.behind_proxy();
-    a.env("KUBECONFIG", &ns.kubeconfig);
-    let cut_off = |is_cut| if is_cut { proxy.cut_all() } else { proxy.restore() };
-    scenario(a, b, LeaderElector::new(ns.locks()), cut_off).await;
 }
 
-#[tokio::test]
-async fn on_redis() {
-    if let Ok(store) = env::var(REPLICA) {
-        return replica(&store).await;
+mod redis {
+    use super::*;
+
+    #[tokio::test]
+    async fn on_redis() {
+        if let Ok(store) = env::var(REPLICA) {
+            return replica(&store).await;
+        }
+        let server = Redis::start("").await;
+        let network = Network::to(server.port).await;
+        let a = start("a", &format!("redis://127.0.0.1:{}", network.port));
+        let b = start("b", &server.url());
+        let admin = LeaderElector::new(RedisLockService::new(&server.url()).unwrap());
+        scenario(a, b, admin, |is_cut| network.cut_off(is_cut)).await;
     }
-    let server = Redis::start("").await;
-    let network = Network::to(server.port).await;
-    let a = start("a", &format!("redis://127.0.0.1:{}", network.port));
-    let b = start("b", &server.url());
-    let admin = LeaderElector::new(RedisLockService::new(&server.url()).unwrap());
-    scenario(a, b, admin, |is_cut| network.cut_off(is_cut)).await;
 }

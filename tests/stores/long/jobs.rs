@@ -69,45 +69,6 @@ async fn runs_once_behind(port: u16, url: fn(u16) -> String) {
     .await;
 }
 
-#[tokio::test]
-async fn a_job_runs_once_on_leases() {
-    let mut ns = Namespace::new("job-outage").await;
-    let proxy = ns.behind_proxy();
-    let silence = || {
-        let outage = proxy.rule(Match::any(), Fault::Hold);
-        move || {
-            outage.release();
-        }
-    };
-    runs_once(|line| ns.command(line), silence).await;
-}
-
-#[tokio::test]
-async fn a_job_runs_once_on_redis() {
-    let server = Redis::start("").await;
-    runs_once_behind(server.port, |port| format!("redis://127.0.0.1:{port}")).await;
-}
-
-#[tokio::test]
-async fn on_redis_another_replica_skips_the_job_while_its_hold_is_only_on_record() {
-    let (server, folder) = (Redis::start("").await, tempfile::tempdir().unwrap());
-    let network = Network::to(server.port).await;
-    let job = |port: u16, wait: &str| {
-        let store = format!("--store=redis://127.0.0.1:{port}");
-        let mut run = leasewarden(&["run", "report", &store, wait, "--min-hold=30m", "--log=off", "--"]);
-        let script = "echo began; until [ -e end ]; do sleep 0.1; done";
-        Process::start(run.args(["sh", "-c", script]).current_dir(&folder))
-    };
-    let mut first = job(network.port, "--no-wait");
-    first.prints("began").await;
-    network.cut_off(true);
-    fs::write(folder.path().join("end"), "").unwrap();
-    // This outlasts the TTL.
-    assert_eq!(job(server.port, "--wait=20s").code().await, Some(75));
-    network.cut_off(false);
-    assert_eq!(first.code().await, Some(0));
-}
-
 mod mongodb {
     use super::*;
 
@@ -116,5 +77,52 @@ mod mongodb {
         let mongo = Mongo::replica_set().await;
         let url = |port| format!("mongodb://127.0.0.1:{port}/shop?directConnection=true");
         runs_once_behind(mongo.members[0].port, url).await;
+    }
+}
+
+mod kubernetes {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_job_runs_once_on_leases() {
+        let mut ns = Namespace::new("job-outage").await;
+        let proxy = ns.behind_proxy();
+        let silence = || {
+            let outage = proxy.rule(Match::any(), Fault::Hold);
+            move || {
+                outage.release();
+            }
+        };
+        runs_once(|line| ns.command(line), silence).await;
+    }
+}
+
+mod redis {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_job_runs_once_on_redis() {
+        let server = Redis::start("").await;
+        runs_once_behind(server.port, |port| format!("redis://127.0.0.1:{port}")).await;
+    }
+
+    #[tokio::test]
+    async fn on_redis_another_replica_skips_the_job_while_its_hold_is_only_on_record() {
+        let (server, folder) = (Redis::start("").await, tempfile::tempdir().unwrap());
+        let network = Network::to(server.port).await;
+        let job = |port: u16, wait: &str| {
+            let store = format!("--store=redis://127.0.0.1:{port}");
+            let mut run = leasewarden(&["run", "report", &store, wait, "--min-hold=30m", "--log=off", "--"]);
+            let script = "echo began; until [ -e end ]; do sleep 0.1; done";
+            Process::start(run.args(["sh", "-c", script]).current_dir(&folder))
+        };
+        let mut first = job(network.port, "--no-wait");
+        first.prints("began").await;
+        network.cut_off(true);
+        fs::write(folder.path().join("end"), "").unwrap();
+        // This outlasts the TTL.
+        assert_eq!(job(server.port, "--wait=20s").code().await, Some(75));
+        network.cut_off(false);
+        assert_eq!(first.code().await, Some(0));
     }
 }

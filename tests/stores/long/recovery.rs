@@ -228,25 +228,33 @@ fn twenty_streams(kind: Kind, fault: Fault) -> Story {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn leaders_come_back_after_faults_of_redis() {
-    let known =
-        [Fault::Stall(SECOND * 16), Fault::Restart(SECOND)].map(|fault| twenty_streams(Kind::Redis, fault));
-    play(known.into_iter().chain(random_stories(Kind::Redis))).await;
+mod redis {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn leaders_come_back_after_faults_of_redis() {
+        let known = [Fault::Stall(SECOND * 16), Fault::Restart(SECOND)]
+            .map(|fault| twenty_streams(Kind::Redis, fault));
+        play(known.into_iter().chain(random_stories(Kind::Redis))).await;
+    }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn leaders_come_back_after_faults_of_mongodb() {
-    let stall = twenty_streams(Kind::MongoDb, Fault::Stall(SECOND * 16));
-    let slow_writes = Story {
-        is_small: false,
-        write_latency: SECOND * 3,
-        ..stall.clone()
-    };
-    let known = [
-        stall,
-        slow_writes,
-        twenty_streams(Kind::MongoDb, Fault::Restart(SECOND)),
-    ];
-    play(known.into_iter().chain(random_stories(Kind::MongoDb))).await;
+mod mongodb {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn leaders_come_back_after_faults_of_mongodb() {
+        let stall = twenty_streams(Kind::MongoDb, Fault::Stall(SECOND * 16));
+        let slow_writes = Story {
+            is_small: false,
+            write_latency: SECOND * 3,
+            ..stall.clone()
+        };
+        let known = [
+            stall,
+            slow_writes,
+            twenty_streams(Kind::MongoDb, Fault::Restart(SECOND)),
+        ];
+        play(known.into_iter().chain(random_stories(Kind::MongoDb))).await;
+    }
 }

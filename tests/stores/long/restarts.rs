@@ -113,21 +113,6 @@ async fn a_late_write_of_the_dead_holder_changes_nothing(store: &Store) {
 }
 
 #[tokio::test]
-async fn on_kubernetes() {
-    frees_the_lock_as_one_crash(Store::kubernetes().await).await;
-}
-
-#[tokio::test]
-async fn in_redis() {
-    frees_the_lock_as_one_crash(Store::redis().await).await;
-}
-
-#[tokio::test]
-async fn in_mongodb() {
-    frees_the_lock_as_one_crash(Store::mongodb().await).await;
-}
-
-#[tokio::test]
 async fn in_a_file() {
     frees_the_lock_as_one_crash(Store::file()).await;
 }
@@ -252,23 +237,58 @@ async fn an_unusable_folder_is_no_error_and_an_ordinary_exit_leaves_no_file() {
     }
 }
 
-#[tokio::test]
-async fn the_previous_release_on_kubernetes_leaves_no_proof_and_gains_as_a_standby() {
-    let old = LEAD.replace(
-        "leasewarden ",
-        &format!("'{}' ", Release::previous().program().display()),
-    );
-    let node = Node::new(Store::kubernetes().await);
-    node.crashes(FIRST, &old).await;
-    assert!(!node.gets_the_lock(SECOND).await);
+mod kubernetes {
+    use super::*;
 
-    let node = Node::new(Store::kubernetes().await);
-    let leader = node.leader(FIRST, LEAD).await;
-    let mut standby = node.start("other-pod/containers/worker/01", &old);
-    standby.logs("standing by").await;
-    let dead = node.holder().await;
-    Containers::kill(leader).await;
-    node.gets_the_lock(SECOND).await;
-    assert_eq!(standby.line().await, "leads");
-    assert_ne!(node.holder().await, dead);
+    #[tokio::test]
+    async fn on_kubernetes() {
+        frees_the_lock_as_one_crash(Store::kubernetes().await).await;
+    }
+}
+
+mod redis {
+    use super::*;
+
+    #[tokio::test]
+    async fn in_redis() {
+        frees_the_lock_as_one_crash(Store::redis().await).await;
+    }
+}
+
+mod mongodb {
+    use super::*;
+
+    #[tokio::test]
+    async fn in_mongodb() {
+        frees_the_lock_as_one_crash(Store::mongodb().await).await;
+    }
+}
+
+mod previous_release {
+    use super::*;
+
+    mod kubernetes {
+        use super::*;
+
+        #[tokio::test]
+        async fn the_previous_release_on_kubernetes_leaves_no_proof_and_gains_as_a_standby() {
+            let old = LEAD.replace(
+                "leasewarden ",
+                &format!("'{}' ", Release::previous().program().display()),
+            );
+            let node = Node::new(Store::kubernetes().await);
+            node.crashes(FIRST, &old).await;
+            assert!(!node.gets_the_lock(SECOND).await);
+
+            let node = Node::new(Store::kubernetes().await);
+            let leader = node.leader(FIRST, LEAD).await;
+            let mut standby = node.start("other-pod/containers/worker/01", &old);
+            standby.logs("standing by").await;
+            let dead = node.holder().await;
+            Containers::kill(leader).await;
+            node.gets_the_lock(SECOND).await;
+            assert_eq!(standby.line().await, "leads");
+            assert_ne!(node.holder().await, dead);
+        }
+    }
 }

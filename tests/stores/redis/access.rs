@@ -138,11 +138,6 @@ async fn a_missing_right_is_named_and_blocks_nobody() {
 }
 
 #[tokio::test]
-async fn a_missing_right_in_valkey_is_named_and_blocks_nobody() {
-    names_a_missing_right_and_blocks_nobody(Redis::start_program("valkey-server", "").await).await;
-}
-
-#[tokio::test]
 async fn doctor_checks_rights_persistence_and_eviction() {
     let server = Redis::start("").await;
     add_documented_user(&server, "locks").await;
@@ -250,6 +245,15 @@ async fn tls_works_with_a_private_ca_and_a_client_certificate() {
                 .unwrap_err();
             assert!(error.to_string().contains(cause), "{url}: {error}");
         }
+    }
+}
+
+mod valkey {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_missing_right_in_valkey_is_named_and_blocks_nobody() {
+        names_a_missing_right_and_blocks_nobody(Redis::start_program("valkey-server", "").await).await;
     }
 }
 

@@ -60,11 +60,6 @@ async fn a_stream_leaves_no_key_after_a_day() {
 }
 
 #[tokio::test]
-async fn a_stream_leaves_no_key_in_valkey_after_a_day() {
-    forgets_a_stream_after_a_day(Redis::start_program("valkey-server", "").await).await;
-}
-
-#[tokio::test]
 async fn the_documented_cleanup_deletes_only_old_and_free_keys() {
     let server = Redis::start("rename-command HPEXPIREAT \"\"").await;
     let locks = open(&server.url());
@@ -89,6 +84,15 @@ async fn the_documented_cleanup_deletes_only_old_and_free_keys() {
         ["{fw:lock:held}:token", "{fw:lock:recent}:token"],
         "{output:?}"
     );
+}
+
+mod valkey {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_stream_leaves_no_key_in_valkey_after_a_day() {
+        forgets_a_stream_after_a_day(Redis::start_program("valkey-server", "").await).await;
+    }
 }
 
 mod long {

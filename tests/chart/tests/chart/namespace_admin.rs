@@ -59,81 +59,86 @@ fn view_and_edit_get_the_same_permissions_as_from_the_chart() {
 mod long {
     use super::*;
 
-    /// The control plane is its own, because the page changes the built-in roles.
-    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-    async fn helm3_and_4_install_test_upgrade_and_uninstall_after_one_step_of_an_administrator() {
-        let pages = ["docs/install.md", "docs/upgrading.md", "docs/operator.md"];
-        let page = pages
-            .map(read)
-            .concat()
-            .replace("oci://ghcr.io/leasewarden/charts/", "charts/");
-        let (_, section) = page.split_once("\n## Install for single namespaces\n").unwrap();
-        let (_, block) = section.split_once("```yaml\n").unwrap();
-        let mut values = objects(block.split("```").next().unwrap()).remove(0);
-        // These add to the Roles that the chart grants.
-        let shop = json!({"namespaces": ["shop"]});
-        values["operator"] = json!({"pause": shop, "crashTakeover": shop, "deleteUnusedLeasesAfter": "24h"});
-        let values = values_file(&values);
+    mod helm3 {
+        use super::*;
 
-        let plane = ControlPlane::builder().start().await.unwrap();
-        let folder = tempfile::tempdir().unwrap();
-        let kim = folder.path().join("kubeconfig");
-        plane.write_kubeconfig_for_user(&kim, "kim", &[]).unwrap();
-        let run = |helm, kubeconfig: &Path, script: &str| {
-            let script = script.replace("values.yaml", values.path().to_str().unwrap());
-            shell(&plane, helm, kubeconfig, &script).map_err(|said| format!("{helm}: {script}: {said}"))
-        };
-        let administer = |script: &str| run("helm", plane.kubeconfig_path(), script).unwrap();
-        let may = async |what: &str| {
-            let question = format!("kubectl auth can-i {what} --namespace {HOME}");
-            eventually(what, async || run("helm", &kim, &question)).await;
-        };
-        for namespace in ["shop", "billing", HOME] {
-            administer(&format!(
-                "kubectl create namespace {namespace}
+        /// The control plane is its own, because the page changes the built-in roles.
+        #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+        async fn helm3_and_4_install_test_upgrade_and_uninstall_after_one_step_of_an_administrator() {
+            let pages = ["docs/install.md", "docs/upgrading.md", "docs/operator.md"];
+            let page = pages
+                .map(read)
+                .concat()
+                .replace("oci://ghcr.io/leasewarden/charts/", "charts/");
+            let (_, section) = page.split_once("\n## Install for single namespaces\n").unwrap();
+            let (_, block) = section.split_once("```yaml\n").unwrap();
+            let mut values = objects(block.split("```").next().unwrap()).remove(0);
+            // These add to the Roles that the chart grants.
+            let shop = json!({"namespaces": ["shop"]});
+            values["operator"] =
+                json!({"pause": shop, "crashTakeover": shop, "deleteUnusedLeasesAfter": "24h"});
+            let values = values_file(&values);
+
+            let plane = ControlPlane::builder().start().await.unwrap();
+            let folder = tempfile::tempdir().unwrap();
+            let kim = folder.path().join("kubeconfig");
+            plane.write_kubeconfig_for_user(&kim, "kim", &[]).unwrap();
+            let run = |helm, kubeconfig: &Path, script: &str| {
+                let script = script.replace("values.yaml", values.path().to_str().unwrap());
+                shell(&plane, helm, kubeconfig, &script).map_err(|said| format!("{helm}: {script}: {said}"))
+            };
+            let administer = |script: &str| run("helm", plane.kubeconfig_path(), script).unwrap();
+            let may = async |what: &str| {
+                let question = format!("kubectl auth can-i {what} --namespace {HOME}");
+                eventually(what, async || run("helm", &kim, &question)).await;
+            };
+            for namespace in ["shop", "billing", HOME] {
+                administer(&format!(
+                    "kubectl create namespace {namespace}
              kubectl create rolebinding kim --namespace {namespace} --clusterrole admin --user kim"
-            ));
-        }
-        let pods = Api::namespaced(plane.client().unwrap(), HOME);
-        let kubelet = tokio::spawn(stand_in_for_the_kubelet(pods));
-        let install = printed(section, "helm install ");
-        let uninstall = printed(&page, "helm uninstall ");
+                ));
+            }
+            let pods = Api::namespaced(plane.client().unwrap(), HOME);
+            let kubelet = tokio::spawn(stand_in_for_the_kubelet(pods));
+            let install = printed(section, "helm install ");
+            let uninstall = printed(&page, "helm uninstall ");
 
-        // The controller manager fills the role in steps: `view` reaches it through `edit`.
-        may("list serviceaccounts").await;
-        let said = run("helm", &kim, &install).unwrap_err();
-        // docs/troubleshooting.md quotes this.
-        assert!(
-            said.contains("attempting to grant RBAC permissions not currently held"),
-            "{said}"
-        );
-        run("helm", &kim, &uninstall).unwrap();
+            // The controller manager fills the role in steps: `view` reaches it through `edit`.
+            may("list serviceaccounts").await;
+            let said = run("helm", &kim, &install).unwrap_err();
+            // docs/troubleshooting.md quotes this.
+            assert!(
+                said.contains("attempting to grant RBAC permissions not currently held"),
+                "{said}"
+            );
+            run("helm", &kim, &uninstall).unwrap();
 
-        administer(&printed(section, "kubectl apply "));
-        for what in ["list", "create", "update --subresource status"] {
-            may(&format!("{what} changestreamleaders.leasewarden.dev")).await;
+            administer(&printed(section, "kubectl apply "));
+            for what in ["list", "create", "update --subresource status"] {
+                may(&format!("{what} changestreamleaders.leasewarden.dev")).await;
+            }
+            for helm in ["helm3", "helm"] {
+                let as_kim = |script: &str| run(helm, &kim, script).unwrap();
+                let notes = as_kim(&install);
+                for start in ["kubectl get ", "helm test "] {
+                    as_kim(&printed(&notes, start));
+                }
+                let bind = printed(&notes, "kubectl create rolebinding ");
+                as_kim(&bind.replace("SERVICE-ACCOUNT", "inventory"));
+                as_kim("kubectl delete rolebinding leasewarden-worker --namespace billing");
+                for start in ["helm upgrade leasewarden ", "kubectl get rolebindings "] {
+                    as_kim(&printed(&page, start));
+                }
+                as_kim(&uninstall);
+                for (start, deleted) in [
+                    ("kubectl delete pods ", "leasewarden-selftest"),
+                    ("kubectl delete roles ", "leasewarden-worker.shop-leaders"),
+                ] {
+                    let said = as_kim(&printed(&page, start));
+                    assert!(said.contains(deleted), "{said}");
+                }
+            }
+            kubelet.abort();
         }
-        for helm in ["helm3", "helm"] {
-            let as_kim = |script: &str| run(helm, &kim, script).unwrap();
-            let notes = as_kim(&install);
-            for start in ["kubectl get ", "helm test "] {
-                as_kim(&printed(&notes, start));
-            }
-            let bind = printed(&notes, "kubectl create rolebinding ");
-            as_kim(&bind.replace("SERVICE-ACCOUNT", "inventory"));
-            as_kim("kubectl delete rolebinding leasewarden-worker --namespace billing");
-            for start in ["helm upgrade leasewarden ", "kubectl get rolebindings "] {
-                as_kim(&printed(&page, start));
-            }
-            as_kim(&uninstall);
-            for (start, deleted) in [
-                ("kubectl delete pods ", "leasewarden-selftest"),
-                ("kubectl delete roles ", "leasewarden-worker.shop-leaders"),
-            ] {
-                let said = as_kim(&printed(&page, start));
-                assert!(said.contains(deleted), "{said}");
-            }
-        }
-        kubelet.abort();
     }
 }

@@ -373,25 +373,6 @@ async fn leaders_that_report_nothing_alert_only_by_their_lock() {
 }
 
 #[tokio::test]
-async fn the_rules_work_with_the_operator_of_the_previous_release() {
-    let mut stories = Stories::of(Operator::of(command(Release::previous().program())).await);
-    stories.add("leads", &[Lead(LEADING, FOREVER)], None).await;
-    add_alerts_of_the_lock(&mut stories, LEADING, EXPIRED).await;
-    for rests in [40, 600] {
-        let job = [
-            Lead(RUNNING_JOB, 20),
-            Finish(Lock(Expired, FINISHED, "Idle"), rests),
-        ];
-        stories
-            .add(&format!("a job rests for {rests} s"), &job, None)
-            .await;
-    }
-    let alert = Alert::failing(10, "Failures in a row: 4. Cause: panicked");
-    stories.add("fails", &[Then(FAILED, FOREVER)], Some(&alert)).await;
-    stories.replay.check();
-}
-
-#[tokio::test]
 async fn a_change_of_the_operators_leader_neither_raises_nor_ends_an_alert() {
     let mut stories = Stories::new().await;
     let labels = json!({"team": "shop"});
@@ -492,4 +473,27 @@ async fn without_the_alert_for_failing_work_a_restart_loop_is_flapping() {
         .add("restarts", &[Lead(FAILED, 30)], Some(&Alert::new(FLAPPING, 5)))
         .await;
     stories.replay.check_with(&values);
+}
+
+mod previous_release {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_rules_work_with_the_operator_of_the_previous_release() {
+        let mut stories = Stories::of(Operator::of(command(Release::previous().program())).await);
+        stories.add("leads", &[Lead(LEADING, FOREVER)], None).await;
+        add_alerts_of_the_lock(&mut stories, LEADING, EXPIRED).await;
+        for rests in [40, 600] {
+            let job = [
+                Lead(RUNNING_JOB, 20),
+                Finish(Lock(Expired, FINISHED, "Idle"), rests),
+            ];
+            stories
+                .add(&format!("a job rests for {rests} s"), &job, None)
+                .await;
+        }
+        let alert = Alert::failing(10, "Failures in a row: 4. Cause: panicked");
+        stories.add("fails", &[Then(FAILED, FOREVER)], Some(&alert)).await;
+        stories.replay.check();
+    }
 }

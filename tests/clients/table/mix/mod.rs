@@ -30,15 +30,6 @@ const TTL: Duration = Duration::from_secs(12);
 /// How long a step goes on after the last request to stop. A server that gave up after a TTL would let the rival in after two.
 const LINGER: Duration = Duration::from_secs(2 * TTL.as_secs() + 2);
 
-#[tokio::test]
-async fn a_lock_stays_with_its_work_and_a_run_that_is_cut_short_says_so_in_redis() {
-    let setting = |name| env::var(name).map_or(1, |value| value.parse::<u64>().expect(name));
-    for seed in (setting("LEASEWARDEN_TEST_SEED")..).take(setting("LEASEWARDEN_TEST_ROUNDS") as usize) {
-        println!("LEASEWARDEN_TEST_SEED={seed}");
-        play(&mut Rng::with_seed(seed)).await;
-    }
-}
-
 async fn play(rng: &mut Rng) {
     let clients = LANGUAGES.map(|language| language.client(PROGRAMS));
     // So many locks and commands would overload a file, and an API server on a small machine.
@@ -113,4 +104,17 @@ async fn all_have_lingered(cases: &[Case]) {
         eventually((&case.stream, "is asked to stop"), async || is_asked(case)).await;
     }
     sleep(LINGER).await;
+}
+
+mod redis {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_lock_stays_with_its_work_and_a_run_that_is_cut_short_says_so_in_redis() {
+        let setting = |name| env::var(name).map_or(1, |value| value.parse::<u64>().expect(name));
+        for seed in (setting("LEASEWARDEN_TEST_SEED")..).take(setting("LEASEWARDEN_TEST_ROUNDS") as usize) {
+            println!("LEASEWARDEN_TEST_SEED={seed}");
+            play(&mut Rng::with_seed(seed)).await;
+        }
+    }
 }

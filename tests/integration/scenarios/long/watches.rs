@@ -63,45 +63,49 @@ async fn scenario_26_watches_that_end_every_second_miss_no_release() {
     }
 }
 
-#[tokio::test]
-async fn scenario_26_a_watch_that_goes_on_from_before_a_compaction_misses_no_release() {
-    // This control plane serves watches from etcd. The usual cache would still have the versions that a compaction removed.
-    let plane = ControlPlane::builder()
-        .without_controller_manager()
-        .apiserver_arg("--watch-cache-sizes=leases.coordination.k8s.io#0")
-        .start()
-        .await
-        .unwrap();
-    let ns = Namespace::on(&plane, "compaction").await;
-    let proxy = ns.proxy();
-    let leader = Replica::new(ns.locks(), "a", STEADY_TTL);
-    let leadership = leader.leads().await;
-    // The server ends the standby's first watch. The next watch continues from there, but its request is held for a while.
-    let ended = proxy.rule(Match::watch(LOCKS).nth(1), Fault::ShortWatch(1));
-    let held = proxy.rule(Match::watch(LOCKS).nth(1), Fault::Hold);
-    let standby = Replica::new(ns.locks_behind(&proxy), "b", STEADY_TTL)
-        .stands_by()
-        .await;
-    held.wait_fired(1, LIMIT).await.unwrap();
-    assert_eq!((ended.fired(), proxy.count(is_list)), (1, 1));
+mod own_cluster {
+    use super::*;
 
-    leader.renews(2).await;
-    let lease = ns.lease("orders").await;
-    compact(&plane, lease["metadata"]["resourceVersion"].as_str().unwrap()).await;
-    // The same watch, asked for by the test.
-    let path = proxy.seen().into_iter().rfind(is_lock_watch).unwrap().path;
-    let request = http::Request::get(path).body(Vec::new()).unwrap();
-    let told = ns.client.request_text(request).await.unwrap();
-    let told: Value = serde_json::from_str(&told).unwrap();
-    assert_eq!(
-        told["object"]["code"], 410,
-        "what the standby asks for is gone: {told}"
-    );
-    held.release();
-    eventually("it lists again", async || proxy.count(is_list) >= 2).await;
-    assert!(leadership.is_valid() && standby.is_waiting());
-    leadership.release().await;
-    standby.leads().await.release().await;
-    drop(ns);
-    plane.stop().unwrap();
+    #[tokio::test]
+    async fn scenario_26_a_watch_that_goes_on_from_before_a_compaction_misses_no_release() {
+        // This control plane serves watches from etcd. The usual cache would still have the versions that a compaction removed.
+        let plane = ControlPlane::builder()
+            .without_controller_manager()
+            .apiserver_arg("--watch-cache-sizes=leases.coordination.k8s.io#0")
+            .start()
+            .await
+            .unwrap();
+        let ns = Namespace::on(&plane, "compaction").await;
+        let proxy = ns.proxy();
+        let leader = Replica::new(ns.locks(), "a", STEADY_TTL);
+        let leadership = leader.leads().await;
+        // The server ends the standby's first watch. The next watch continues from there, but its request is held for a while.
+        let ended = proxy.rule(Match::watch(LOCKS).nth(1), Fault::ShortWatch(1));
+        let held = proxy.rule(Match::watch(LOCKS).nth(1), Fault::Hold);
+        let standby = Replica::new(ns.locks_behind(&proxy), "b", STEADY_TTL)
+            .stands_by()
+            .await;
+        held.wait_fired(1, LIMIT).await.unwrap();
+        assert_eq!((ended.fired(), proxy.count(is_list)), (1, 1));
+
+        leader.renews(2).await;
+        let lease = ns.lease("orders").await;
+        compact(&plane, lease["metadata"]["resourceVersion"].as_str().unwrap()).await;
+        // The same watch, asked for by the test.
+        let path = proxy.seen().into_iter().rfind(is_lock_watch).unwrap().path;
+        let request = http::Request::get(path).body(Vec::new()).unwrap();
+        let told = ns.client.request_text(request).await.unwrap();
+        let told: Value = serde_json::from_str(&told).unwrap();
+        assert_eq!(
+            told["object"]["code"], 410,
+            "what the standby asks for is gone: {told}"
+        );
+        held.release();
+        eventually("it lists again", async || proxy.count(is_list) >= 2).await;
+        assert!(leadership.is_valid() && standby.is_waiting());
+        leadership.release().await;
+        standby.leads().await.release().await;
+        drop(ns);
+        plane.stop().unwrap();
+    }
 }

@@ -103,18 +103,6 @@ async fn behind_a_dead_webhook(plane: &ControlPlane, seconds: u64) {
     assert!(free.is_valid() && pair.leadership.is_valid());
 }
 
-#[tokio::test]
-async fn scenario_03_scenario_27_a_dead_admission_webhook_costs_no_leadership_and_the_log_names_it() {
-    log::begin();
-    // This test has a control plane of its own. The API server allows a limited number of requests at once, and these are slow.
-    let plane = ControlPlane::builder().without_controller_manager();
-    let plane = plane.start().await.unwrap();
-    tokio::join!(behind_a_dead_webhook(&plane, 3), behind_a_dead_webhook(&plane, 6));
-    let named = ["webhook-of-", "The usual cause is an admission webhook"];
-    assert_ne!(log::lines(&named), [""; 0]);
-    plane.stop().unwrap();
-}
-
 /// Applies these rules to the writes of a Lease, in order.
 async fn behind_a_proxy(what: &str, rules: &[(Option<u64>, Fault)]) {
     let ns = Namespace::new("slow").await;
@@ -153,4 +141,20 @@ async fn scenario_03_writes_that_are_never_answered_cost_no_leadership() {
         behind_a_proxy("one is never answered, the others take 3 s", &one),
         behind_a_proxy("two in a row are never answered", &two),
     );
+}
+
+mod own_cluster {
+    use super::*;
+
+    #[tokio::test]
+    async fn scenario_03_scenario_27_a_dead_admission_webhook_costs_no_leadership_and_the_log_names_it() {
+        log::begin();
+        // This test has a control plane of its own. The API server allows a limited number of requests at once, and these are slow.
+        let plane = ControlPlane::builder().without_controller_manager();
+        let plane = plane.start().await.unwrap();
+        tokio::join!(behind_a_dead_webhook(&plane, 3), behind_a_dead_webhook(&plane, 6));
+        let named = ["webhook-of-", "The usual cause is an admission webhook"];
+        assert_ne!(log::lines(&named), [""; 0]);
+        plane.stop().unwrap();
+    }
 }

@@ -194,17 +194,6 @@ async fn a_replica_and_a_master_of_a_cluster_may_fall_silent() {
 }
 
 #[tokio::test]
-async fn each_role_of_valkey_may_die_or_fall_silent() {
-    let both = async |signal| {
-        tokio::join!(
-            each_role_fails_behind_sentinel("valkey", signal),
-            each_role_fails_in_a_cluster("valkey", signal)
-        )
-    };
-    tokio::join!(both(Signal::KILL), both(Signal::STOP));
-}
-
-#[tokio::test]
 async fn when_sentinel_replaces_the_master_only_leaders_with_replicated_locks_stay() {
     // Sentinel cannot demote this master. So it keeps granting locks, and no error tells of the failover.
     let master = Redis::start("").await;
@@ -295,4 +284,19 @@ async fn standbys_wait_while_the_master_is_down_for_longer_than_the_ttl() {
         program.logs("this process leads").await;
     }
     drop(timeout(LIMIT, library).await.unwrap().unwrap().unwrap());
+}
+
+mod valkey {
+    use super::*;
+
+    #[tokio::test]
+    async fn each_role_of_valkey_may_die_or_fall_silent() {
+        let both = async |signal| {
+            tokio::join!(
+                each_role_fails_behind_sentinel("valkey", signal),
+                each_role_fails_in_a_cluster("valkey", signal)
+            )
+        };
+        tokio::join!(both(Signal::KILL), both(Signal::STOP));
+    }
 }

@@ -119,14 +119,6 @@ mod nightly {
     }
 
     #[test]
-    fn it_works_with_redis() {
-        tells_its_story(
-            |demo| demo.arg("--store=redis").env("LC_ALL", "not_INSTALLED"),
-            "redis.sock\nSTREAM ",
-        );
-    }
-
-    #[test]
     fn it_leaves_nothing_if_it_is_killed() {
         let temporary = tempfile::tempdir().unwrap();
         let mut child = start(
@@ -202,6 +194,18 @@ mod nightly {
                 !is_left(group, version, kind).await
             })
             .await;
+        }
+    }
+
+    mod redis {
+        use super::*;
+
+        #[test]
+        fn it_works_with_redis() {
+            tells_its_story(
+                |demo| demo.arg("--store=redis").env("LC_ALL", "not_INSTALLED"),
+                "redis.sock\nSTREAM ",
+            );
         }
     }
 }

@@ -71,17 +71,21 @@ fn immutable_fields(kind: &str) -> &'static [&'static str] {
     }
 }
 
-#[test]
-fn no_upgrade_from_this_or_the_previous_release_changes_an_immutable_field() {
-    let released = Release::previous().source().join("charts/leasewarden");
-    let mut all = Immutable::default();
-    for values in documented_values().into_iter().map(with_worker) {
-        all.agrees_with(&values.to_string(), &render(&values));
-        let source = format!("the previous release with {values}");
-        match template_of(&released, NAMESPACE, &values) {
-            Ok(yaml) => all.agrees_with(&source, &objects(&yaml)),
-            // The release does not have this value yet.
-            Err(said) => assert!(said.contains("additional properties"), "{source}: {said}"),
+mod previous_release {
+    use super::*;
+
+    #[test]
+    fn no_upgrade_from_this_or_the_previous_release_changes_an_immutable_field() {
+        let released = Release::previous().source().join("charts/leasewarden");
+        let mut all = Immutable::default();
+        for values in documented_values().into_iter().map(with_worker) {
+            all.agrees_with(&values.to_string(), &render(&values));
+            let source = format!("the previous release with {values}");
+            match template_of(&released, NAMESPACE, &values) {
+                Ok(yaml) => all.agrees_with(&source, &objects(&yaml)),
+                // The release does not have this value yet.
+                Err(said) => assert!(said.contains("additional properties"), "{source}: {said}"),
+            }
         }
     }
 }

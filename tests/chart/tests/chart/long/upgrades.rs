@@ -159,13 +159,22 @@ async fn a_leader_keeps_its_lock(stage: &Stage, rolls_back: bool) {
     leadership.release().await;
 }
 
-/// Helm 3 cannot roll back to a role that it has kept. `docs/upgrading.md` says so.
-#[tokio::test]
-async fn with_helm3_a_leader_keeps_its_lock_through_all_upgrades_from_the_previous_release() {
-    a_leader_keeps_its_lock(&Stage::new("helm3").await, false).await;
-}
+mod previous_release {
+    use super::*;
 
-#[tokio::test]
-async fn with_helm4_a_leader_keeps_its_lock_through_all_upgrades_from_the_previous_release_and_a_rollback() {
-    a_leader_keeps_its_lock(&Stage::new("helm").await, true).await;
+    #[tokio::test]
+    async fn with_helm4_a_leader_keeps_its_lock_through_all_upgrades_from_the_previous_release_and_a_rollback()
+     {
+        a_leader_keeps_its_lock(&Stage::new("helm").await, true).await;
+    }
+
+    mod helm3 {
+        use super::*;
+
+        /// Helm 3 cannot roll back to a role that it has kept. `docs/upgrading.md` says so.
+        #[tokio::test]
+        async fn with_helm3_a_leader_keeps_its_lock_through_all_upgrades_from_the_previous_release() {
+            a_leader_keeps_its_lock(&Stage::new("helm3").await, false).await;
+        }
+    }
 }
