@@ -10,16 +10,12 @@ mod commands;
 mod contention;
 #[cfg(all(feature = "cli", target_os = "linux"))]
 mod data_loss;
-#[cfg(all(feature = "cli", target_os = "linux"))]
-mod holds;
 #[cfg(feature = "mongodb")]
 mod mongodb;
 #[cfg(any(feature = "mongodb", feature = "redis"))]
 mod network;
 #[cfg(all(feature = "cli", target_os = "linux"))]
 mod one_stream;
-#[cfg(all(feature = "cli", target_os = "linux"))]
-mod pause;
 #[cfg(all(feature = "cli", target_os = "linux"))]
 mod placement;
 #[cfg(feature = "cli")]
@@ -32,8 +28,6 @@ mod redis;
 mod refused_certificates;
 #[cfg(all(feature = "cli", target_os = "linux"))]
 mod rotation;
-#[cfg(all(feature = "cli", target_os = "linux"))]
-mod run;
 #[cfg(feature = "sqlite")]
 mod sqlite;
 #[cfg(all(feature = "mongodb", feature = "redis"))]
@@ -45,11 +39,14 @@ mod work;
 mod long {
     mod cost;
     mod election;
+    mod holds;
     mod jobs;
     mod mongodb;
     mod moving;
+    mod pause;
     mod recovery;
     mod restarts;
+    mod run;
 }
 
 use leasewarden::{InstanceId, StreamName, Ttl};

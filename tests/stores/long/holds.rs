@@ -35,38 +35,34 @@ async fn a_crashed_job_is_not_repeated(store: Store) {
     assert_eq!(waits.code().await, Some(0));
 }
 
-mod long {
+#[tokio::test]
+async fn in_a_file() {
+    a_crashed_job_is_not_repeated(Store::file()).await;
+}
+
+mod kubernetes {
     use super::*;
 
     #[tokio::test]
-    async fn in_a_file() {
-        a_crashed_job_is_not_repeated(Store::file()).await;
+    async fn on_leases() {
+        a_crashed_job_is_not_repeated(Store::kubernetes().await).await;
     }
+}
 
-    mod kubernetes {
-        use super::*;
+mod redis {
+    use super::*;
 
-        #[tokio::test]
-        async fn on_leases() {
-            a_crashed_job_is_not_repeated(Store::kubernetes().await).await;
-        }
+    #[tokio::test]
+    async fn in_redis() {
+        a_crashed_job_is_not_repeated(Store::redis().await).await;
     }
+}
 
-    mod redis {
-        use super::*;
+mod mongodb {
+    use super::*;
 
-        #[tokio::test]
-        async fn in_redis() {
-            a_crashed_job_is_not_repeated(Store::redis().await).await;
-        }
-    }
-
-    mod mongodb {
-        use super::*;
-
-        #[tokio::test]
-        async fn in_mongodb() {
-            a_crashed_job_is_not_repeated(Store::mongodb().await).await;
-        }
+    #[tokio::test]
+    async fn in_mongodb() {
+        a_crashed_job_is_not_repeated(Store::mongodb().await).await;
     }
 }

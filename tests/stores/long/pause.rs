@@ -252,38 +252,34 @@ async fn all_cases(store: Store) {
     );
 }
 
-mod long {
+#[tokio::test]
+async fn on_a_file() {
+    all_cases(Store::file()).await;
+}
+
+mod mongodb {
     use super::*;
 
     #[tokio::test]
-    async fn on_a_file() {
-        all_cases(Store::file()).await;
+    async fn on_one_server() {
+        all_cases(Store::mongodb().await).await;
     }
+}
 
-    mod mongodb {
-        use super::*;
+mod kubernetes {
+    use super::*;
 
-        #[tokio::test]
-        async fn on_one_server() {
-            all_cases(Store::mongodb().await).await;
-        }
+    #[tokio::test]
+    async fn on_leases() {
+        all_cases(Store::kubernetes().await).await;
     }
+}
 
-    mod kubernetes {
-        use super::*;
+mod redis {
+    use super::*;
 
-        #[tokio::test]
-        async fn on_leases() {
-            all_cases(Store::kubernetes().await).await;
-        }
-    }
-
-    mod redis {
-        use super::*;
-
-        #[tokio::test]
-        async fn on_redis() {
-            all_cases(Store::redis().await).await;
-        }
+    #[tokio::test]
+    async fn on_redis() {
+        all_cases(Store::redis().await).await;
     }
 }
