@@ -212,14 +212,15 @@ test-bare:
 	nextest=$(call tool,cargo-nextest); ALSO=$$nextest hack/bare.sh make test
 
 test-newest:
-	hack/with-crates.sh newest $(MAKE) demo test test-mongodb-tls
+	hack/with-crates.sh newest $(MAKE) demo test test-drivers
 
 test-oldest:
-	hack/with-crates.sh oldest $(MAKE) test test-mongodb-tls
+	hack/with-crates.sh oldest $(MAKE) test test-drivers
 
-# The quick tests have TLS for the other stores.
-test-mongodb-tls:
-	@hack/test.sh all --test stores long::mongodb::access::
+# The long tests that depend most on the drivers of the stores.
+test-drivers:
+	@hack/test.sh long --test stores --test change_streams \
+	  -E 'test(/^(mongodb|redis|sqlite)::|^long::mongodb::access::/) | binary(change_streams) - test(/^long::|\bprevious_release::/)'
 
 recording-check:
 	@$(MAKE) recording RECORDING=$(TARGET)/recording.svg

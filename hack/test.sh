@@ -45,7 +45,7 @@ case $level in
         for name in $(profile quick | sed -n 's/.*binary(.^(\([^)]*\).*/\1/p' | tr '|' ' '); do
             targets+=("--test=$name")
         done
-        programs=(--bin={leasewarden,controlplane} --example={changes,follow,mirror})
+        programs=(--bin={leasewarden,controlplane} --example={changes,mirror})
         ;;
     long)
         chosen="all() - $(profile quick) - $(profile release-only)" doctests=(tools/ tests/ --skip tests/chart/)
