@@ -1,6 +1,7 @@
 //! Generates the JSON schema of the Helm chart `charts/leasewarden`. The tests of the chart are in `tests/`.
 //!
-//! No package registry that this repository builds from has a generator for `values.schema.json`, so this is a small one.
+//! The chart's README promises what an empty value means, so `_values.tpl` must read that meaning from the schema, as `x-empty`.
+//! helm-values-schema-json refuses keys of our own, and takes no `default` from the values. So this is a small generator.
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
