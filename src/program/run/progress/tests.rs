@@ -49,7 +49,12 @@ async fn slow_work_that_touches_the_file_is_never_stopped() {
 async fn a_server_that_starts_late_and_sometimes_fails_is_never_stopped() {
     let socket = TcpSocket::new_v4().unwrap();
     socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
-    let probe = Probe::new(&format!("http://{}/", socket.local_addr().unwrap()), WATCHDOG).unwrap();
+    let probe = Probe::new(
+        &format!("http://{}/", socket.local_addr().unwrap()),
+        WATCHDOG,
+        false,
+    )
+    .unwrap();
     let progress = Progress::new(Some(WATCHDOG), Some(&probe)).unwrap();
     // Keep a short timer running. While all tasks wait for a socket, paused time jumps to the next timer, such as the probe's timeout.
     tokio::spawn(async {
