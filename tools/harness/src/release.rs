@@ -1,6 +1,6 @@
 //! The previous release, which `hack/released.sh` takes from the git history.
 //!
-//! Outside the target `compatibility`, a test that uses it has `previous_release` in its path. nextest then builds it before the first test starts.
+//! Outside the target `compatibility`, a test that uses it is in a module `previous_release`. nextest then builds it before the first test starts.
 
 use std::{path::PathBuf, process::Command};
 
