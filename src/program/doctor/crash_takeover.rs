@@ -12,10 +12,11 @@ use crate::{
     program::{
         admin::Finding::{self, Fine, Hint},
         observe::{
-            LeaseReader, explain,
+            LeaseReader,
+            conditions::{Condition, Reason},
+            explain,
             lease::ObservedLease,
             resource,
-            state::{Condition, Reason},
         },
     },
 };

@@ -9,8 +9,9 @@ use crate::{
     program::{
         admin::Finding::{self, Hint},
         observe::{
-            LeaseReader, resource,
-            state::Reason::{LeaderDoesNotStop, PauseNotEnabled, RequestRefused},
+            LeaseReader,
+            conditions::Reason::{LeaderDoesNotStop, PauseNotEnabled, RequestRefused},
+            resource,
         },
     },
 };

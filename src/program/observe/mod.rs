@@ -5,7 +5,7 @@
 //! |---|---|
 //! | `observation` | what one read of a store says about a lock, and its [`Phase`](crate::lock::Phase) |
 //! | `timeline` | **decides who leads, who led, and how each leadership ended** |
-//! | `state` | **decides the conditions of a stream on Kubernetes**, and names their reasons |
+//! | `conditions` | **decides the conditions of a stream on Kubernetes**, and names their reasons |
 //! | `work` | **decides whether the work gets done**: the one state of a stream, and why |
 //! | `skips` | decides whether a follower has skipped events lately |
 //! | `stream` | [`ObservedStream`]: a stream with all that |
@@ -28,6 +28,7 @@
 //!
 //! Nothing here prints a result, writes to a store, or decides who may lead.
 
+pub(crate) mod conditions;
 pub(crate) mod connection;
 pub(crate) mod foreign;
 mod kubernetes;
@@ -40,7 +41,6 @@ mod records;
 pub(crate) mod resource;
 mod skips;
 mod standbys;
-pub(crate) mod state;
 mod stream;
 pub(crate) mod timeline;
 pub(crate) mod watch;

@@ -11,8 +11,8 @@ use serde::{
 };
 
 use super::{
+    conditions::{Condition, Reason},
     observation::{End, Term, whole_seconds},
-    state::{Condition, Reason},
     stream::{LeaseDetails, ObservedStream},
     timeline::Timeline,
     work::State,

@@ -6,9 +6,9 @@ use jiff::Timestamp;
 use kube::Resource as _;
 
 use super::{
+    conditions::{Condition, Reason, conditions},
     lease::ObservedLease,
     observation::{Observation, Term, whole_seconds},
-    state::{Condition, Reason, conditions},
     timeline::Timeline,
 };
 use crate::{

@@ -10,7 +10,7 @@ use serde::Deserialize;
 use super::{adoption, context::FIELD_MANAGER, work_queue::Key};
 use crate::{
     crd::{ChangeStreamLeader, ChangeStreamLeaderSpec, ChangeStreamLeaderStatus, HELD, READY},
-    program::observe::{resource, state::Reason, work::State},
+    program::observe::{conditions::Reason, resource, work::State},
 };
 
 /// How many bytes of metadata are kept, as JSON. The annotations alone may have 256 kB.

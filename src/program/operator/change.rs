@@ -11,7 +11,7 @@ use crate::{
     crd::{ChangeStreamLeaderStatus, Ended},
     lock::Outcome,
     program::{
-        observe::{ObservedStream, state::Reason, work},
+        observe::{ObservedStream, conditions::Reason, work},
         targets,
         text::printable,
     },

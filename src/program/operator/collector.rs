@@ -17,8 +17,8 @@ use crate::{
         http::STANDBYS_HELP,
         observe::{
             Standbys,
+            conditions::Reason,
             resource::{self, lease_name_of},
-            state::Reason,
             work::State,
         },
     },

@@ -37,10 +37,10 @@ use crate::{
     lease::release_crashed,
     program::{
         observe::{
+            conditions::{Condition, Reason},
             lease::ObservedLease,
             observation::escaped_holder,
             resource,
-            state::{Condition, Reason},
             watch::{Recovery, watch},
         },
         targets,

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use super::{plan::Priority, work_queue::Key};
 use crate::{
     crd::{ChangeStreamLeaderStatus, READY},
-    program::observe::{resource, state::Reason},
+    program::observe::{conditions::Reason, resource},
 };
 
 /// The cost of one write per second. Costs are fixed-point integers, so that their sum does not drift.

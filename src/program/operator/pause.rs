@@ -36,10 +36,10 @@ use crate::{
     placement::commands::Command,
     program::{
         observe::{
+            conditions::Reason,
             explain, get_if_exists,
             lease::ObservedLease,
             resource::{lease_name_of, of_stream},
-            state::Reason,
         },
         targets,
     },

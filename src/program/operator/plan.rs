@@ -20,10 +20,10 @@ use super::{
 use crate::{
     crd::{CRASH_TAKEOVER, ChangeStreamLeaderStatus, HELD, READY, StatusPolicy, WORKING},
     program::observe::{
+        conditions::{Condition, Reason},
         lease::ObservedLease,
         observation::{Holding, escaped_holder},
         resource,
-        state::{Condition, Reason},
         work::State,
     },
 };

@@ -8,9 +8,9 @@ use crate::{
     lock::is_declared_pause,
     program::{
         observe::{
+            conditions::{Condition, Reason},
             lease::ObservedLease,
             resource::reason,
-            state::{Condition, Reason},
         },
         operator::{
             cached_object::CachedObject,
