@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep};
 use crate::{
     StreamName,
     program::{
-        observe::{ObservedStream, Reader, work::State},
+        observe::{ObservedStream, Reader, state::StreamState},
         options::{config::duration, store::Store},
         print::{note, step},
         text::printable,
@@ -61,7 +61,7 @@ enum Goal {
     Held,
     Free,
     HeldBy(String),
-    State(State),
+    State(StreamState),
 }
 
 impl FromStr for Goal {
@@ -73,12 +73,12 @@ impl FromStr for Goal {
             ("held", "") => Ok(Self::Held),
             ("free", "") => Ok(Self::Free),
             ("holder", name) if !name.is_empty() => Ok(Self::HeldBy(name.to_owned())),
-            ("working", "") => Ok(Self::State(State::Leading)),
-            ("state", name) => State::ALL
+            ("working", "") => Ok(Self::State(StreamState::Leading)),
+            ("state", name) => StreamState::ALL
                 .into_iter()
                 .find(|state| state.to_string().eq_ignore_ascii_case(name))
                 .map(Self::State)
-                .ok_or_else(|| format!("use one of the states {:?}", State::ALL)),
+                .ok_or_else(|| format!("use one of the states {:?}", StreamState::ALL)),
             _ => Err("use working, held, free, holder=NAME, or state=STATE".to_owned()),
         }
     }

@@ -9,7 +9,7 @@ use crate::{
     program::observe::{
         ObservedStream,
         observation::{End, Term},
-        work::State,
+        state::StreamState,
     },
 };
 
@@ -21,7 +21,7 @@ const REST: SignedDuration = SignedDuration::from_secs(10);
 /// A stream with at least this lag gets the tag `Behind`, which sorts it before healthy streams.
 const BEHIND_SECONDS: u64 = 60;
 
-/// A category that the page counts and filters by: a stream's [`State`], or an additional tag. The most urgent comes first.
+/// A category that the page counts and filters by: a stream's [`StreamState`], or an additional tag. The most urgent comes first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) enum Filter {
     Failing,
@@ -38,24 +38,24 @@ pub(super) enum Filter {
     Idle,
 }
 
-impl From<State> for Filter {
-    fn from(state: State) -> Self {
+impl From<StreamState> for Filter {
+    fn from(state: StreamState) -> Self {
         match state {
-            State::Failing => Self::Failing,
-            State::Overdue => Self::Overdue,
-            State::NoLeader => Self::NoLeader,
-            State::Paused => Self::Paused,
-            State::Leading => Self::Leading,
-            State::Idle => Self::Idle,
+            StreamState::Failing => Self::Failing,
+            StreamState::Overdue => Self::Overdue,
+            StreamState::NoLeader => Self::NoLeader,
+            StreamState::Paused => Self::Paused,
+            StreamState::Leading => Self::Leading,
+            StreamState::Idle => Self::Idle,
         }
     }
 }
 
 /// The tags of a stream in `state`. Only a `Leading` stream gets tags for flapping and moves, because any other state says more than they do.
-pub(super) fn tags(stream: &ObservedStream, state: State, now: Timestamp) -> Vec<Filter> {
+pub(super) fn tags(stream: &ObservedStream, state: StreamState, now: Timestamp) -> Vec<Filter> {
     let lag = stream.work.as_ref().and_then(|work| work.lag_s);
     let is_behind = lag >= Some(BEHIND_SECONDS);
-    let past = (state == State::Leading).then_some(stream);
+    let past = (state == StreamState::Leading).then_some(stream);
     let tags = [
         stream.recent_skips(now).map(|_| Filter::Skipping),
         past.filter(|past| is_flapping(past, now))
@@ -72,9 +72,9 @@ fn last_move(stream: &ObservedStream, now: Timestamp) -> Option<Filter> {
     if !is_new(leader, now) || was_a_run(stream, before, leader) {
         return None;
     }
-    match (Ending::of_past(before)?, timeline.previous()) {
-        (Ending::Freed | Ending::Unknown, _) | (_, None) => Some(Filter::UnknownMove),
-        (Ending::Released, _) => Some(Filter::PlannedMove),
+    match (EndSign::of_past(before)?, timeline.previous()) {
+        (EndSign::Freed | EndSign::Unknown, _) | (_, None) => Some(Filter::UnknownMove),
+        (EndSign::Released, _) => Some(Filter::PlannedMove),
         _ => Some(Filter::UnplannedMove),
     }
 }
@@ -89,9 +89,9 @@ fn is_new(term: &Term, now: Timestamp) -> bool {
 fn was_a_run(stream: &ObservedStream, term: &Term, next: &Term) -> bool {
     let runs_again = stream.work.is_some() && term.replica() == next.replica();
     let rest = next.from.zip(term.to()).map(|(from, to)| from.duration_since(to));
-    match Ending::of_past(term) {
-        Some(Ending::Finished) => true,
-        Some(Ending::Released | Ending::Freed) => {
+    match EndSign::of_past(term) {
+        Some(EndSign::Finished) => true,
+        Some(EndSign::Released | EndSign::Freed) => {
             term.transitions.is_none() && (rest > Some(REST) || runs_again)
         }
         _ => false,
@@ -108,7 +108,7 @@ fn is_flapping(stream: &ObservedStream, now: Timestamp) -> bool {
 
 /// The end of a lock and the outcome of its work in one word, which chooses the sign on a timeline.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-pub(super) enum Ending {
+pub(super) enum EndSign {
     Finished,
     Released,
     Failed,
@@ -122,7 +122,7 @@ pub(super) enum Ending {
     Unknown,
 }
 
-impl Ending {
+impl EndSign {
     pub(super) fn of_past(term: &Term) -> Option<Self> {
         let End {
             how,
@@ -179,12 +179,12 @@ mod tests {
             entry.update(&row, second(now));
             // A renewal changes nothing.
             entry.update(&row, second(now));
-            tags(&entry.stream, State::Leading, second(now))
+            tags(&entry.stream, StreamState::Leading, second(now))
         });
         assert_eq!(found[0], []);
         assert_eq!(found[4], [Filter::UnknownMove]);
         assert_eq!(found[5], [Filter::Flapping, Filter::UnknownMove]);
-        let later = |now| tags(&entry.stream, State::Leading, second(now));
+        let later = |now| tags(&entry.stream, StreamState::Leading, second(now));
         assert_eq!(later(601), [Filter::UnknownMove]);
         assert_eq!(later(606), []);
     }
@@ -224,11 +224,11 @@ mod tests {
         ] {
             let stream = after(1, how, outcome);
             assert_eq!(
-                tags(&stream, State::Leading, second(10)),
+                tags(&stream, StreamState::Leading, second(10)),
                 [tag],
                 "{how:?} {outcome:?}"
             );
-            assert_eq!(tags(&stream, State::Leading, second(700)), []);
+            assert_eq!(tags(&stream, StreamState::Leading, second(700)), []);
         }
     }
 
@@ -236,15 +236,21 @@ mod tests {
     fn a_move_after_leaders_that_nobody_saw_is_unknown() {
         let mut stream = after(2, Ended::Expired, None);
         stream.timeline.past.remove(0);
-        assert_eq!(tags(&stream, State::Leading, second(10)), [Filter::UnknownMove]);
+        assert_eq!(
+            tags(&stream, StreamState::Leading, second(10)),
+            [Filter::UnknownMove]
+        );
     }
 
     #[test]
     fn the_runs_of_a_job_are_neither_moves_nor_flapping() {
         let job = after(9, Ended::Released, Some(Outcome::Finished));
-        assert_eq!(tags(&job, State::Leading, second(10)), []);
+        assert_eq!(tags(&job, StreamState::Leading, second(10)), []);
         let worker = after(9, Ended::Released, Some(Outcome::Stopped));
-        assert_eq!(tags(&worker, State::Leading, second(10))[0], Filter::Flapping);
+        assert_eq!(
+            tags(&worker, StreamState::Leading, second(10))[0],
+            Filter::Flapping
+        );
     }
 
     #[test]
@@ -258,7 +264,7 @@ mod tests {
                 end.at = Some(second(from + 5));
             }
         }
-        assert_eq!(tags(&job, State::Leading, second(541)), []);
+        assert_eq!(tags(&job, StreamState::Leading, second(541)), []);
     }
 
     #[test]
@@ -276,7 +282,7 @@ mod tests {
                 let number = term.transitions.take().unwrap();
                 term.holder = format!("host-{}_{number}", number % replicas);
             }
-            let first = tags(&job, State::Leading, second(10)).first().copied();
+            let first = tags(&job, StreamState::Leading, second(10)).first().copied();
             assert_eq!(
                 first,
                 flaps.then_some(Filter::Flapping),

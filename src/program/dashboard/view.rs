@@ -12,7 +12,7 @@ use serde::{
 use serde_json::{Value, json};
 
 use super::{
-    attention::{Ending, Filter, tags},
+    attention::{EndSign, Filter, tags},
     board::Board,
     commands::Commands,
     entry::Entry,
@@ -176,15 +176,15 @@ fn row(id: &str, entry: &Entry, now: Timestamp) -> Value {
 }
 
 /// How the work of a term ended, and why it failed. The work of the present term can have ended too: in a minimum hold, or after a stall.
-fn ending<'a>(term: &'a Term, work: Option<&'a WorkRecord>) -> (Option<Ending>, Option<&'a Message>) {
+fn ending<'a>(term: &'a Term, work: Option<&'a WorkRecord>) -> (Option<EndSign>, Option<&'a Message>) {
     if let Some(end) = &term.end {
-        return (Ending::of_past(term), end.failure.as_ref());
+        return (EndSign::of_past(term), end.failure.as_ref());
     }
     let work = work.filter(|_| term.pause().is_none());
     work.and_then(|work| {
         let outcome = work.outcome?;
         let failure = work.failure.as_ref().filter(|_| outcome.is_failure());
-        Some((Ending::of_work(outcome), failure))
+        Some((EndSign::of_work(outcome), failure))
     })
     .unwrap_or_default()
 }

@@ -8,7 +8,7 @@ use crate::{
     lock::{Outcome, Phase, Vacancy},
     program::{
         admin::Finding::{self, Fine, Fix, Hint},
-        observe::{ObservedStream, observation::Observation, work::State},
+        observe::{ObservedStream, observation::Observation, state::StreamState},
         print::short,
     },
 };
@@ -55,16 +55,16 @@ pub(super) fn check(stream: &ObservedStream, is_named: bool, now: Timestamp) -> 
         .and_then(|at| at.duration_since(now).try_into().ok());
     let left = left.unwrap_or_default();
     Some(match state {
-        State::Overdue => Hint(format!(
+        StreamState::Overdue => Hint(format!(
             "{text} Check whether {replica} still runs, and can reach the store"
         )),
-        State::Leading if stream.runs_after_one_failure() => Hint(format!(
+        StreamState::Leading if stream.runs_after_one_failure() => Hint(format!(
             "{text} Only failures in a row count, so look for earlier ones in the logs of its replicas"
         )),
-        State::Failing if work.is_some_and(|work| work.problem.is_some()) => Fix(format!(
+        StreamState::Failing if work.is_some_and(|work| work.problem.is_some()) => Fix(format!(
             "{text} Read the log of {replica}. If its work hangs, restart it"
         )),
-        State::Failing
+        StreamState::Failing
             if stream.leader().is_none()
                 && work.is_some_and(|work| work.outcome == Some(Outcome::Stalled)) =>
         {
@@ -72,17 +72,17 @@ pub(super) fn check(stream: &ObservedStream, is_named: bool, now: Timestamp) -> 
                 "{text} Read the log of {replica}, its last leader. A replica whose work still hangs does not compete, so restart it"
             ))
         }
-        State::Failing if stream.leader().is_some() => Fix(format!(
+        StreamState::Failing if stream.leader().is_some() => Fix(format!(
             "{text} Read the logs of its replicas. {replica} has the lock now"
         )),
-        State::Failing if last_leader.is_none() => Fix(format!("{text} Read the logs of its replicas")),
-        State::Failing => Fix(format!(
+        StreamState::Failing if last_leader.is_none() => Fix(format!("{text} Read the logs of its replicas")),
+        StreamState::Failing => Fix(format!(
             "{text} Read the logs of its replicas. The last leader was {replica}"
         )),
-        State::Leading | State::Idle if stream.recent_skips(now).is_some() => {
+        StreamState::Leading | StreamState::Idle if stream.recent_skips(now).is_some() => {
             Hint(format!("{text} The logs of its replicas name each skipped event"))
         }
-        State::Leading
+        StreamState::Leading
             if is_named && !stream.is_foreign() && work.is_none_or(|work| work.watchdog_ms.is_none()) =>
         {
             Hint(format!(
@@ -91,12 +91,12 @@ pub(super) fn check(stream: &ObservedStream, is_named: bool, now: Timestamp) -> 
                 stream.name
             ))
         }
-        State::Idle if stream.phase.is_flagged_hold() && left > LONGEST_HOLD => Hint(format!(
+        StreamState::Idle if stream.phase.is_flagged_hold() && left > LONGEST_HOLD => Hint(format!(
             "{text} The job cannot run for another {}. To run it earlier, use `leasewarden release --force`",
             short(left)
         )),
-        State::Leading | State::Idle if is_named => Fine(text),
-        State::NoLeader if is_lost(stream, now) => {
+        StreamState::Leading | StreamState::Idle if is_named => Fine(text),
+        StreamState::NoLeader if is_lost(stream, now) => {
             let retire = stream
                 .lease_name()
                 .filter(|_| !stream.is_foreign())
@@ -111,7 +111,7 @@ pub(super) fn check(stream: &ObservedStream, is_named: bool, now: Timestamp) -> 
                 retire.unwrap_or_default()
             ))
         }
-        State::NoLeader if is_named && (stream.exists() || stream.is_declared) => {
+        StreamState::NoLeader if is_named && (stream.exists() || stream.is_declared) => {
             Hint(format!("{text} Check whether its replicas run"))
         }
         _ => return None,

@@ -5,7 +5,7 @@ use std::{borrow::Cow, fmt, time::Duration};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use super::{lease::ObservedLease, observation::whole_seconds, work::State};
+use super::{lease::ObservedLease, observation::whole_seconds, state::StreamState};
 use crate::{
     lease::{
         Naming,
@@ -88,17 +88,17 @@ impl Condition {
         }
     }
 
-    pub(super) fn working((state, why): (State, String), now: Timestamp) -> Self {
+    pub(super) fn working((state, why): (StreamState, String), now: Timestamp) -> Self {
         let reason = match state {
-            State::Paused => Reason::Paused,
-            State::Overdue => Reason::Overdue,
-            State::Failing => Reason::Failing,
-            State::Leading => Reason::Leading,
-            State::Idle => Reason::Idle,
-            State::NoLeader => Reason::NoLeader,
+            StreamState::Paused => Reason::Paused,
+            StreamState::Overdue => Reason::Overdue,
+            StreamState::Failing => Reason::Failing,
+            StreamState::Leading => Reason::Leading,
+            StreamState::Idle => Reason::Idle,
+            StreamState::NoLeader => Reason::NoLeader,
         };
         Self {
-            is_true: Some(state == State::Leading),
+            is_true: Some(state == StreamState::Leading),
             ..Self::new(reason, why, now)
         }
     }

@@ -6,7 +6,7 @@
 //! | `observation` | what one read of a store says about a lock, and its [`Phase`](crate::lock::Phase) |
 //! | `timeline` | **decides who leads, who led, and how each leadership ended** |
 //! | `conditions` | **decides the conditions of a stream on Kubernetes**, and names their reasons |
-//! | `work` | **decides whether the work gets done**: the one state of a stream, and why |
+//! | `state` | **decides whether the work gets done**: the one state of a stream, and why |
 //! | `skips` | decides whether a follower has skipped events lately |
 //! | `stream` | [`ObservedStream`]: a stream with all that |
 //! | `resource` | writes a stream as a `ChangeStreamLeader`, and reads it back |
@@ -41,10 +41,10 @@ mod records;
 pub(crate) mod resource;
 mod skips;
 mod standbys;
+pub(crate) mod state;
 mod stream;
 pub(crate) mod timeline;
 pub(crate) mod watch;
-pub(crate) mod work;
 
 pub(crate) use connection::{explain, get_if_exists};
 pub(crate) use kubernetes::{LeaseReader, Nodes};

@@ -13,9 +13,9 @@ use serde::{
 use super::{
     conditions::{Condition, Reason},
     observation::{End, Term, whole_seconds},
+    state::StreamState,
     stream::{LeaseDetails, ObservedStream},
     timeline::Timeline,
-    work::State,
 };
 use crate::{
     crd::{
@@ -142,8 +142,8 @@ pub(crate) fn reason(status: &ChangeStreamLeaderStatus, type_: &str) -> Option<R
 }
 
 /// The state that a status shows. `None` without the condition `Working`, as in the format of commit bb5ed98e.
-pub(crate) fn state(status: &ChangeStreamLeaderStatus) -> Option<State> {
-    State::deserialize(StrDeserializer::<Error>::new(&status.condition(WORKING)?.reason)).ok()
+pub(crate) fn state(status: &ChangeStreamLeaderStatus) -> Option<StreamState> {
+    StreamState::deserialize(StrDeserializer::<Error>::new(&status.condition(WORKING)?.reason)).ok()
 }
 
 pub(crate) fn condition(status: &ChangeStreamLeaderStatus, type_: &str) -> Option<Condition> {

@@ -10,7 +10,7 @@ use serde::Deserialize;
 use super::{adoption, context::FIELD_MANAGER, work_queue::Key};
 use crate::{
     crd::{ChangeStreamLeader, ChangeStreamLeaderSpec, ChangeStreamLeaderStatus, HELD, READY},
-    program::observe::{conditions::Reason, resource, work::State},
+    program::observe::{conditions::Reason, resource, state::StreamState},
 };
 
 /// How many bytes of metadata are kept, as JSON. The annotations alone may have 256 kB.
@@ -25,7 +25,7 @@ pub(crate) struct CachedObject {
     pub(crate) spec: ChangeStreamLeaderSpec,
     pub(crate) status: ChangeStreamLeaderStatus,
     /// The stream's state, parsed from `status`.
-    pub(crate) state: Option<State>,
+    pub(crate) state: Option<StreamState>,
     /// The reason of the condition `Held`.
     pub(crate) held: Option<Reason>,
     pub(crate) is_discovered: bool,

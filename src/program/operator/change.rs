@@ -11,7 +11,7 @@ use crate::{
     crd::{ChangeStreamLeaderStatus, Ended},
     lock::Outcome,
     program::{
-        observe::{ObservedStream, conditions::Reason, work},
+        observe::{ObservedStream, conditions::Reason, state},
         targets,
         text::printable,
     },
@@ -108,7 +108,7 @@ fn work_change(
     let is = after.work.as_ref()?;
     let lock = &stream.lease()?.lock;
     let was = before.work.clone().unwrap_or_default();
-    let Some(text) = work::trouble(lock.work.as_ref()?) else {
+    let Some(text) = state::trouble(lock.work.as_ref()?) else {
         let had_trouble = was.failures > 0 || was.problem.is_some();
         return had_trouble.then(|| (Normal, "WorkRecovered", "The work no longer fails.".into()));
     };

@@ -19,7 +19,7 @@ use crate::{
             Standbys,
             conditions::Reason,
             resource::{self, lease_name_of},
-            work::State,
+            state::StreamState,
         },
     },
 };
@@ -136,7 +136,7 @@ impl<'a> Stream<'a> {
             return None;
         }
         let is_inactive = object.is_discovered
-            && matches!(object.state, None | Some(State::Idle))
+            && matches!(object.state, None | Some(StreamState::Idle))
             && !is_blocked(status)
             && matches!(object.held, Some(Reason::LeaseReleased | Reason::LeaseFree));
         let stream = Self {
@@ -171,7 +171,10 @@ impl<'a> Stream<'a> {
 
     /// The numbers that the chart's alerts read, by their label `state`.
     fn alert_inputs(&self, standbys: &Standbys) -> [(&'static str, Option<i64>); 9] {
-        let leader = self.object.state.map(|state| i64::from(state != State::NoLeader));
+        let leader = self
+            .object
+            .state
+            .map(|state| i64::from(state != StreamState::NoLeader));
         [
             ("Leader", leader.or(self.held())),
             ("Failures", self.failures()),
@@ -216,7 +219,7 @@ impl<'a> Stream<'a> {
     /// The consecutive failures and their cause, if the work has failed or reports a problem. The state need not be `Failing`.
     fn trouble(&self) -> Option<(i64, Option<&'a String>)> {
         // A stream that was shut down keeps its failure count for the next leader, but must not alert.
-        if matches!(self.object.state, Some(State::Idle | State::NoLeader)) {
+        if matches!(self.object.state, Some(StreamState::Idle | StreamState::NoLeader)) {
             return None;
         }
         let work = self.status.work.as_ref()?;

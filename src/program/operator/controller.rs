@@ -47,8 +47,8 @@ use crate::{
             lease::ObservedLease,
             lease_cache::{LeaseCache, LeaseEvent},
             observation::Holding,
+            state::StreamState,
             watch::{Recovery, watch},
-            work::State,
         },
         targets,
     },
@@ -173,7 +173,7 @@ impl Controller {
                 // already requeued for its next refresh or its expiry.
                 if has_changed
                     || object.status.holder_identity.is_none()
-                    || object.state == Some(State::Overdue)
+                    || object.state == Some(StreamState::Overdue)
                 {
                     self.object_queue.add(Key::of(&*object));
                 }

@@ -3,7 +3,7 @@
 use std::{collections::HashMap, time::Duration};
 
 use super::{controller::Controller, limiter::OVERDUE_PER_SECOND, plan::is_overdue, work_queue::Key};
-use crate::{lock::random_below, program::observe::work::State};
+use crate::{lock::random_below, program::observe::state::StreamState};
 
 /// Enqueues the objects whose leaders have become overdue. Runs until dropped.
 ///
@@ -21,7 +21,9 @@ pub(super) async fn enqueue_overdue(controller: &Controller) {
         let unshown = leases
             .iter()
             .flat_map(|lease| controller.objects_of(&Key::of(&**lease)))
-            .filter(|object| object.status.holder_identity.is_some() && object.state != Some(State::Overdue));
+            .filter(|object| {
+                object.status.holder_identity.is_some() && object.state != Some(StreamState::Overdue)
+            });
         // Namespaces take turns, in a random order, so that objects whose writes keep failing cannot starve the others.
         let mut keys: Vec<_> = unshown.map(|object| Key::of(&*object)).collect();
         fastrand::shuffle(&mut keys);

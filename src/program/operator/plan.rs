@@ -24,7 +24,7 @@ use crate::{
         lease::ObservedLease,
         observation::{Holding, escaped_holder},
         resource,
-        work::State,
+        state::StreamState,
     },
 };
 
@@ -129,7 +129,7 @@ pub(crate) fn plan(object: &CachedObject, lease: Option<&Arc<ObservedLease>>, fa
 
     let may_be_outdated = |lease: &Arc<ObservedLease>| {
         resource::version(shown) > Some(lease.version)
-            || stream.state(as_of).0 == State::Overdue
+            || stream.state(as_of).0 == StreamState::Overdue
             || lease.lock.has_expired(now)
     };
     Plan {

@@ -19,7 +19,7 @@ use super::{
 use crate::{
     crd::{ChangeStreamLeader, ChangeStreamLeaderStatus, StatusPolicy},
     lock::random_below,
-    program::observe::{get_if_exists, lease::ObservedLease, timeline::Gap, work::State},
+    program::observe::{get_if_exists, lease::ObservedLease, state::StreamState, timeline::Gap},
     support::mutex::lock,
 };
 
@@ -36,7 +36,7 @@ pub(super) async fn reconcile(controller: &Controller, object: &CachedObject) ->
     let own_lease = lease
         .as_ref()
         .filter(|lease| lease.may_lock(&object.spec.stream_name));
-    let defers_overdue = object.state != Some(State::Overdue)
+    let defers_overdue = object.state != Some(StreamState::Overdue)
         && own_lease.is_some_and(|lease| is_overdue(lease, context.connection.now()))
         && !lock(&context.limiter).admit_overdue(Instant::now());
     let policy = if context.args.status_writes_per_second == 0 {

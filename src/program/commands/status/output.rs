@@ -14,7 +14,7 @@ use crate::{
     lock::is_endless_pause,
     program::{
         commands::table::Table,
-        observe::{Nodes, ObservedStream, Reader, observation::End, resource, work::State},
+        observe::{Nodes, ObservedStream, Reader, observation::End, resource, state::StreamState},
         print::{between, note, short},
         text::{printable, printable_lines},
     },
@@ -145,7 +145,7 @@ impl<'a> Printer<'a> {
     fn note_causes(&self, rows: &[ObservedStream], now: Timestamp) {
         let states = rows.iter().map(|row| (row, row.state(now)));
         let (failing, others): (Vec<_>, Vec<_>) =
-            states.partition(|(_, (state, _))| matches!(state, State::Failing | State::Overdue));
+            states.partition(|(_, (state, _))| matches!(state, StreamState::Failing | StreamState::Overdue));
         let skipping = others
             .into_iter()
             .filter(|(row, _)| row.recent_skips(now).is_some());

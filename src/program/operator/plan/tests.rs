@@ -353,9 +353,9 @@ fn an_overdue_leader_that_another_replica_wrote_stays() {
 fn an_overdue_leader_needs_a_live_read_and_may_be_deferred_but_other_changes_are_not() {
     let leading = first(&lease("a", 1, 100), 100);
     for (lease, defers_overdue, expected) in [
-        (lease("a", 1, 100), false, (State::Overdue, true, true)),
-        (lease("a", 1, 100), true, (State::Leading, false, false)),
-        (lease("b", 2, 100), true, (State::Leading, true, false)),
+        (lease("a", 1, 100), false, (StreamState::Overdue, true, true)),
+        (lease("a", 1, 100), true, (StreamState::Leading, false, false)),
+        (lease("b", 2, 100), true, (StreamState::Leading, true, false)),
     ] {
         let facts = Facts {
             defers_overdue,

@@ -19,7 +19,7 @@ fn a_rising_count_is_written_only_within_the_budget() {
     assert!(after.only_renews(&before));
     let plan = planned(&first(&before, 100), Some(&after), 105);
     assert_eq!(plan.priority, Some(Priority::Lag));
-    assert_eq!(resource::state(&plan.status), Some(State::Leading));
+    assert_eq!(resource::state(&plan.status), Some(StreamState::Leading));
     assert!(why(&plan.status).contains("Skipped 9 events"));
     assert_eq!(planned(&plan.status, Some(&after), 106).priority, None);
     assert_eq!(

@@ -24,7 +24,7 @@ fn stream(lease: ObservedLease, now: i64) -> ObservedStream {
 }
 
 /// The states while the lock is fresh, after two thirds of its TTL, and after all of it.
-fn states(lease: &ObservedLease, is_declared: bool) -> [State; 3] {
+fn states(lease: &ObservedLease, is_declared: bool) -> [StreamState; 3] {
     [109, 110, 115].map(|now| {
         let stream = ObservedStream {
             is_declared,
@@ -36,7 +36,7 @@ fn states(lease: &ObservedLease, is_declared: bool) -> [State; 3] {
 
 #[test]
 fn the_state_follows_from_the_lease_and_the_time() {
-    use State::{Failing, Idle, Leading, NoLeader, Overdue, Paused};
+    use StreamState::{Failing, Idle, Leading, NoLeader, Overdue, Paused};
     let held = |work: Value| reporting(lease("a", 1, 100), work);
     let released = |work: Value| reporting(lease("", 1, 100), work);
     let paused = |work: Value| reporting(lease(PAUSE, 1, 100), work);
@@ -103,11 +103,11 @@ fn only_an_undeclared_lease_of_another_tool_is_idle_an_hour_after_its_expiry() {
     let mut replaced = lease("a", 1, 100);
     replaced.foreign = theirs.foreign;
     for (lease, is_declared, now, expected) in [
-        (&theirs, false, 3714, State::NoLeader),
-        (&theirs, false, 3715, State::Idle),
-        (&theirs, true, 3715, State::NoLeader),
-        (&replaced, false, 3715, State::NoLeader),
-        (&lease("a", 1, 100), false, 3715, State::NoLeader),
+        (&theirs, false, 3714, StreamState::NoLeader),
+        (&theirs, false, 3715, StreamState::Idle),
+        (&theirs, true, 3715, StreamState::NoLeader),
+        (&replaced, false, 3715, StreamState::NoLeader),
+        (&lease("a", 1, 100), false, 3715, StreamState::NoLeader),
     ] {
         let stream = ObservedStream {
             is_declared,
@@ -116,7 +116,7 @@ fn only_an_undeclared_lease_of_another_tool_is_idle_an_hour_after_its_expiry() {
         let (state, why) = stream.state(second(now));
         assert_eq!(
             (state, why.contains("looks abandoned")),
-            (expected, expected == State::Idle)
+            (expected, expected == StreamState::Idle)
         );
     }
 }
@@ -179,7 +179,7 @@ fn the_next_record_names_an_outcome_only_if_its_counts_prove_it() {
 #[test]
 fn a_leader_stays_overdue_until_it_renews_also_if_the_time_steps_back() {
     let mut stream = stream(lease("a", 1, 100), 110);
-    assert_eq!(stream.state(second(109)).0, State::Overdue);
+    assert_eq!(stream.state(second(109)).0, StreamState::Overdue);
     stream.observe_lease(Some(Arc::new(lease("a", 1, 109))), second(109));
-    assert_eq!(stream.state(second(109)).0, State::Leading);
+    assert_eq!(stream.state(second(109)).0, StreamState::Leading);
 }

@@ -1,5 +1,5 @@
 //! Decides whether a stream's work gets done. kubectl, `status`, `wait`, `doctor`, the dashboard and the alerts only render this
-//! [`State`]. All of it is pure.
+//! [`StreamState`]. All of it is pure.
 
 use std::{fmt, time::Duration};
 
@@ -19,7 +19,7 @@ const ABANDONED_AFTER: SignedDuration = SignedDuration::from_hours(1);
 
 /// The state of a stream. If several apply, the first one wins. Users read these names in a status, so they must never change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum State {
+pub(crate) enum StreamState {
     Paused,
     /// The leader has missed its renewals, but the lock has not expired yet.
     Overdue,
@@ -32,7 +32,7 @@ pub(crate) enum State {
     NoLeader,
 }
 
-impl State {
+impl StreamState {
     pub(crate) const ALL: [Self; 6] = [
         Self::Paused,
         Self::Overdue,
@@ -43,7 +43,7 @@ impl State {
     ];
 }
 
-impl fmt::Display for State {
+impl fmt::Display for StreamState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.serialize(f)
     }
@@ -68,13 +68,13 @@ impl ObservedStream {
     }
 
     /// The state at the store's time `now`, and a text that says why. The text is safe to print.
-    pub(crate) fn state(&self, now: Timestamp) -> (State, String) {
+    pub(crate) fn state(&self, now: Timestamp) -> (StreamState, String) {
         let (state, why) = self.state_without_skips(now);
         (state, why + &self.skips_note(now, true))
     }
 
     /// Like [`Self::state`], but leaves out the skipped events, so that a renewal does not change the text.
-    pub(super) fn state_without_skips(&self, now: Timestamp) -> (State, String) {
+    pub(super) fn state_without_skips(&self, now: Timestamp) -> (StreamState, String) {
         let work = self.work.as_deref();
         let trouble = work.and_then(trouble);
         let outcome = work.and_then(|work| work.outcome);
@@ -84,14 +84,14 @@ impl ObservedStream {
         let sequel = match self.phase {
             Phase::Paused { .. } => {
                 let reason = escaped_holder(self.pause().unwrap_or_default());
-                return (State::Paused, format!("The stream is paused: {reason}."));
+                return (StreamState::Paused, format!("The stream is paused: {reason}."));
             }
             Phase::Free(_) => " Nobody leads now.",
             _ if is_overdue => {
                 let why =
                     "The leader has missed its renewals. A standby can take over when the lock expires.";
                 let why = trouble.map_or_else(|| why.to_owned(), |trouble| format!("{why} {trouble}"));
-                return (State::Overdue, why);
+                return (StreamState::Overdue, why);
             }
             Phase::Stalled { .. } => " The work may still run, so a standby waits until the lock expires.",
             _ if outcome.is_some() => " The work has ended, but the lock is still held.",
@@ -101,34 +101,34 @@ impl ObservedStream {
         };
         if let Some(trouble) = trouble.filter(|_| !self.was_shut_down()) {
             let state = if self.runs_after_one_failure() {
-                State::Leading
+                StreamState::Leading
             } else {
-                State::Failing
+                StreamState::Failing
             };
             return (state, trouble + sequel);
         }
         let (state, why) = match (self.phase, outcome) {
             (Phase::Free(Vacancy::Expired), _) if self.is_abandoned(now) => (
-                State::Idle,
+                StreamState::Idle,
                 "The Lease of another tool expired more than an hour ago, so it looks abandoned.",
             ),
             (Phase::Free(Vacancy::Expired), _) if work.is_some_and(|work| work.hold_until.is_some()) => (
-                State::NoLeader,
+                StreamState::NoLeader,
                 "The last run did not renew the lock in time. The job runs again only after its minimum hold.",
             ),
             (Phase::Free(vacancy), _) => vacant(vacancy, outcome, self.is_declared),
-            _ if self.is_foreign() => (State::Leading, "An instance of another tool leads."),
-            (_, None) => return (State::Leading, leading(work)),
+            _ if self.is_foreign() => (StreamState::Leading, "An instance of another tool leads."),
+            (_, None) => return (StreamState::Leading, leading(work)),
             (_, Some(Outcome::Finished)) => (
-                State::Idle,
+                StreamState::Idle,
                 "The last run finished. The lock stays held for its minimum hold.",
             ),
             (_, Some(Outcome::Stopped)) => (
-                State::Idle,
+                StreamState::Idle,
                 "The last run was stopped, and may be incomplete. The lock stays held for its minimum hold.",
             ),
             (_, Some(_)) => (
-                State::Idle,
+                StreamState::Idle,
                 "The work has ended. The lock stays held for its minimum hold.",
             ),
         };
@@ -194,16 +194,21 @@ fn leading(work: Option<&WorkRecord>) -> String {
 }
 
 /// The state of a stream that has neither a leader nor a failure.
-fn vacant(vacancy: Vacancy, outcome: Option<Outcome>, is_declared: bool) -> (State, &'static str) {
+fn vacant(vacancy: Vacancy, outcome: Option<Outcome>, is_declared: bool) -> (StreamState, &'static str) {
     let why = match vacancy {
         Vacancy::Released | Vacancy::HoldOver | Vacancy::PauseOver => match outcome {
-            Some(Outcome::Finished) => return (State::Idle, "The last run finished."),
+            Some(Outcome::Finished) => return (StreamState::Idle, "The last run finished."),
             _ if is_declared => {
                 "The stream is declared, but its last leader stopped, and no other has started."
             }
-            _ => return (State::Idle, "The last leader stopped, and no other has started."),
+            _ => {
+                return (
+                    StreamState::Idle,
+                    "The last leader stopped, and no other has started.",
+                );
+            }
         },
-        Vacancy::Unused if !is_declared => return (State::Idle, "The lock is free."),
+        Vacancy::Unused if !is_declared => return (StreamState::Idle, "The lock is free."),
         Vacancy::Unused => "The stream is declared, but no instance leads it.",
         Vacancy::NoRecord if is_declared => "The stream is declared, but no instance has asked for its lock.",
         Vacancy::NoRecord => "Nobody leads, and the store has no record of the stream.",
@@ -212,7 +217,7 @@ fn vacant(vacancy: Vacancy, outcome: Option<Outcome>, is_declared: bool) -> (Sta
         Vacancy::Wiped => "Somebody removed the leader from the Lease.",
         Vacancy::Conflict => "The Lease belongs to another stream.",
     };
-    (State::NoLeader, why)
+    (StreamState::NoLeader, why)
 }
 
 #[cfg(test)]
