@@ -1,11 +1,11 @@
-//! The state of a stream on Kubernetes: whether its Lease can be used, whether somebody leads, and why. All of it is pure.
+//! The conditions of a stream on Kubernetes: whether its Lease can be used, whether somebody leads, and whether the work gets done. All of it is pure.
 
 use std::{borrow::Cow, fmt, time::Duration};
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use super::{lease::ObservedLease, observation::whole_seconds, state::StreamState};
+use super::{lease::ObservedLease, observation::whole_seconds, state::StreamState, stream::ObservedStream};
 use crate::{
     lease::{
         Naming,
@@ -21,19 +21,19 @@ const LONG_TTL: Duration = Duration::from_secs(300);
 /// The reason of a condition. Users read these names in a status, so they never change. `docs/status.md` explains them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Reason {
-    // Of `Ready`.
+    // The reasons of the condition `Ready`.
     UpToDate,
     ForeignLease,
     TTLTooLong,
     LeaseNotLabelled,
     FencingTokenUnusable,
-    // Of `Ready`, for `spec.paused`. A pause can also have the reason `RequestRefused`.
+    // The reasons of `Ready` while the Lease differs from `spec.paused`. It can then also have `RequestRefused`.
     Pausing,
     LeaderDoesNotStop,
     PauseNotEnabled,
-    // Of `Ready` and `Held`.
+    // A reason of both `Ready` and `Held`.
     LeaseConflict,
-    // Of `Held`.
+    // The reasons of `Held`.
     LeaseHeld,
     Paused,
     LeaseReleased,
@@ -42,18 +42,15 @@ pub(crate) enum Reason {
     HolderWiped,
     LeaseFree,
     LeaseNotFound,
-    // Of `Working`, which also has `Paused`.
-    Overdue,
-    Failing,
-    Leading,
-    Idle,
-    NoLeader,
-    // Of `CrashTakeover`.
+    // The reasons of `CrashTakeover`.
     InEffect,
     NotEnabled,
     NotRequested,
     PodNotFound,
     RequestRefused,
+    /// The reason of `Working` is the name of the state.
+    #[serde(untagged)]
+    State(StreamState),
 }
 
 impl fmt::Display for Reason {
@@ -74,32 +71,29 @@ pub(crate) struct Condition {
     pub(crate) since: Timestamp,
 }
 
+/// The conditions that follow from a Lease. A stored status may lack any of them.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub(super) struct Conditions {
+    pub(super) ready: Option<Condition>,
+    pub(super) held: Option<Condition>,
+    pub(super) working: Option<Condition>,
+}
+
 impl Condition {
     pub(crate) fn new(reason: Reason, message: impl Into<Cow<'static, str>>, now: Timestamp) -> Self {
-        use Reason::{ForeignLease, HolderWiped, InEffect, LeaseHeld, Paused, PodNotFound, UpToDate};
+        use Reason::{ForeignLease, HolderWiped, InEffect, LeaseHeld, Paused, PodNotFound, State, UpToDate};
+        let is_true = match reason {
+            HolderWiped | PodNotFound => None,
+            UpToDate | ForeignLease | LeaseHeld | Paused | InEffect | State(StreamState::Leading) => {
+                Some(true)
+            }
+            _ => Some(false),
+        };
         Self {
-            is_true: (!matches!(reason, HolderWiped | PodNotFound)).then_some(matches!(
-                reason,
-                UpToDate | ForeignLease | LeaseHeld | Paused | InEffect
-            )),
+            is_true,
             reason: Some(reason),
             message: message.into(),
             since: whole_seconds(now),
-        }
-    }
-
-    pub(super) fn working((state, why): (StreamState, String), now: Timestamp) -> Self {
-        let reason = match state {
-            StreamState::Paused => Reason::Paused,
-            StreamState::Overdue => Reason::Overdue,
-            StreamState::Failing => Reason::Failing,
-            StreamState::Leading => Reason::Leading,
-            StreamState::Idle => Reason::Idle,
-            StreamState::NoLeader => Reason::NoLeader,
-        };
-        Self {
-            is_true: Some(state == StreamState::Leading),
-            ..Self::new(reason, why, now)
         }
     }
 
@@ -113,62 +107,57 @@ impl Condition {
     }
 }
 
-/// The conditions `Ready` and `Held`. `lease` is `None` if it does not exist. Expiry is judged at `judged_at`, and missed
-/// renewals at `overdue_by`.
-pub(super) fn conditions(
-    stream: &str,
-    lease_name: &str,
-    lease: Option<&ObservedLease>,
-    is_declared: bool,
-    judged_at: Timestamp,
-    overdue_by: Timestamp,
-    now: Timestamp,
-) -> (Condition, Condition) {
-    let condition = |(reason, message): Verdict| Condition::new(reason, message, now);
-    let Some(lease) = lease else {
-        let advice = if Naming::Exact.twin(stream).as_deref() == Some(lease_name)
-            && Naming::Exact.check(stream).is_ok()
-        {
-            " If the instances use --exact-name or another library, its ChangeStreamLeader needs the stream's name as leaseName."
-        } else {
-            ""
+impl Conditions {
+    /// The conditions that follow these, now that `stream` has observed its Lease. Expiry is judged at `judged_at`.
+    pub(super) fn next(&self, stream: &ObservedStream, judged_at: Timestamp, now: Timestamp) -> Self {
+        let (state, why) = stream.state_without_skips(now);
+        let (reason, message) = ready(stream, judged_at);
+        let ready = Condition::new(reason, message, now);
+        let held = match stream.lease() {
+            None => Condition::new(Reason::LeaseNotFound, not_found(stream), now),
+            Some(_) if reason == Reason::LeaseConflict => Condition {
+                is_true: None,
+                ..ready.clone()
+            },
+            Some(lease) => {
+                let (reason, message) = held(lease, state, judged_at);
+                Condition::new(reason, message, now)
+            }
         };
-        let text = format!(
-            "Nobody leads. Lease {lease_name} does not exist. The first instance that wants to lead stream {stream:?} creates it.{advice}"
-        );
-        return (
-            condition(up_to_date()),
-            Condition::new(Reason::LeaseNotFound, text, now),
-        );
-    };
-    if !lease.may_lock(stream) {
-        let text = format!(
-            "Lease {lease_name} belongs to stream {:?}, not to {stream:?}. Delete this object, and create it again with another \
-             leaseName or streamName.",
-            shorten(lease.stream(), 200)
-        );
-        let ready = Condition::new(Reason::LeaseConflict, text, now);
-        let held = Condition {
-            is_true: None,
-            ..ready.clone()
-        };
-        return (ready, held);
+        Self {
+            ready: Some(ready.after(self.ready.as_ref())),
+            held: Some(held.after(self.held.as_ref())),
+            working: Some(Condition::new(Reason::State(state), why, now).after(self.working.as_ref())),
+        }
     }
-    let (reason, message) = held(lease, judged_at, overdue_by);
-    (
-        condition(ready(lease, lease_name, is_declared, judged_at)),
-        Condition::new(reason, message, now),
-    )
 }
 
-type Verdict = (Reason, Cow<'static, str>);
-
-fn up_to_date() -> Verdict {
-    (Reason::UpToDate, "The status shows the Lease as it is.".into())
+fn not_found(stream: &ObservedStream) -> String {
+    let (name, lease_name) = (&stream.name, stream.lease_name().unwrap_or_default());
+    let mut text = format!(
+        "Nobody leads. Lease {lease_name} does not exist. The first instance that wants to lead stream {name:?} creates it."
+    );
+    if Naming::Exact.twin(name).as_deref() == Some(lease_name) && Naming::Exact.check(name).is_ok() {
+        text += " If the instances use --exact-name or another library, its ChangeStreamLeader needs the stream's name as leaseName.";
+    }
+    text
 }
 
-fn ready(lease: &ObservedLease, lease_name: &str, is_declared: bool, now: Timestamp) -> Verdict {
-    if lease.foreign.is_some() && !(is_declared && lease.is_blocked(now)) {
+fn ready(stream: &ObservedStream, now: Timestamp) -> (Reason, Cow<'static, str>) {
+    let up_to_date = (Reason::UpToDate, "The status shows the Lease as it is.".into());
+    let Some((lease, lease_name)) = stream.lease().zip(stream.lease_name()) else {
+        return up_to_date;
+    };
+    if !lease.may_lock(&stream.name) {
+        let text = format!(
+            "Lease {lease_name} belongs to stream {:?}, not to {:?}. Delete this object, and create it again with another \
+             leaseName or streamName.",
+            shorten(lease.stream(), 200),
+            stream.name
+        );
+        return (Reason::LeaseConflict, text.into());
+    }
+    if lease.foreign.is_some() && !(stream.is_declared && lease.is_blocked(now)) {
         let text = "The Lease belongs to another tool. Leasewarden only reads it.";
         return (Reason::ForeignLease, text.into());
     }
@@ -194,75 +183,67 @@ fn ready(lease: &ObservedLease, lease_name: &str, is_declared: bool, now: Timest
         );
         return (Reason::FencingTokenUnusable, text.into());
     }
-    up_to_date()
+    up_to_date
 }
 
 // Each message is constant, without times or counts. Otherwise, the status would be written again and again.
-fn held(lease: &ObservedLease, now: Timestamp, overdue_by: Timestamp) -> (Reason, &'static str) {
+fn held(lease: &ObservedLease, state: StreamState, now: Timestamp) -> (Reason, &'static str) {
     let lock = &lease.lock;
-    match lock.phase(now) {
-        Phase::Paused { is_declared: true } => (
-            Reason::Paused,
-            "The stream is paused, so nobody leads. The holder says why. To end the pause, remove spec.paused.",
-        ),
-        Phase::Paused { is_declared: false } => (
-            Reason::Paused,
-            "The stream is paused, so nobody leads. The holder says why. `leasewarden resume` ends the pause.",
-        ),
-        Phase::Hold { .. } => (
-            Reason::LeaseHeld,
-            "The work has ended. The lock stays held until its minimum hold is over.",
-        ),
-        Phase::Stalled { .. } => (
-            Reason::LeaseHeld,
-            "The work has stalled, and may still run. The lock stays held until it expires.",
-        ),
-        Phase::Working { .. } if lock.overdue_at().is_some_and(|at| at <= overdue_by) => (
-            Reason::LeaseHeld,
-            "An instance holds the lock, but has missed its renewals.",
-        ),
-        Phase::Working { .. } if lock.ttl > Some(LONG_TTL) => (
-            Reason::LeaseHeld,
-            "An instance holds the lock. Its TTL is so long that the Lease does not tell whether the instance still runs.",
-        ),
+    let message = match lock.phase(now) {
+        Phase::Free(vacancy) => return not_held(lease, vacancy, now),
+        Phase::Paused { is_declared: true } => {
+            "The stream is paused, so nobody leads. The holder says why. To end the pause, remove spec.paused."
+        }
+        Phase::Paused { is_declared: false } => {
+            "The stream is paused, so nobody leads. The holder says why. `leasewarden resume` ends the pause."
+        }
+        Phase::Hold { .. } => "The work has ended. The lock stays held until its minimum hold is over.",
+        Phase::Stalled { .. } => {
+            "The work has stalled, and may still run. The lock stays held until it expires."
+        }
+        _ if state == StreamState::Overdue => "An instance holds the lock, but has missed its renewals.",
+        _ if lock.ttl > Some(LONG_TTL) => {
+            "An instance holds the lock. Its TTL is so long that the Lease does not tell whether the instance still runs."
+        }
         // Other tools renew on a schedule of their own, and some jobs never do.
-        Phase::Working { .. } if lock.overdue_at().is_none() => (
-            Reason::LeaseHeld,
-            "An instance holds the lock, which has not expired.",
-        ),
-        Phase::Working { .. } => (
-            Reason::LeaseHeld,
-            "An instance leads, and renews the lock in time.",
-        ),
-        Phase::Free(Vacancy::PauseOver) => (Reason::LeaseReleased, "Nobody leads. The pause has ended."),
-        Phase::Free(Vacancy::HoldOver | Vacancy::Expired) if lease.is_blocked(now) => (
-            Reason::LeaseExpired,
+        _ if lock.overdue_at().is_none() => "An instance holds the lock, which has not expired.",
+        Phase::Working { .. } => "An instance leads, and renews the lock in time.",
+    };
+    match state {
+        StreamState::Paused => (Reason::Paused, message),
+        _ => (Reason::LeaseHeld, message),
+    }
+}
+
+fn not_held(lease: &ObservedLease, vacancy: Vacancy, now: Timestamp) -> (Reason, &'static str) {
+    use Reason::{HolderWiped, LeaderCrashed, LeaseExpired, LeaseFree, LeaseReleased};
+    match vacancy {
+        Vacancy::PauseOver => (LeaseReleased, "Nobody leads. The pause has ended."),
+        Vacancy::HoldOver | Vacancy::Expired if lease.is_blocked(now) => (
+            LeaseExpired,
             "Nobody leads. The last leader did not renew the lock in time, but others wait until leaseDurationSeconds has passed.",
         ),
-        Phase::Free(Vacancy::HoldOver) => (
-            Reason::LeaseReleased,
+        Vacancy::HoldOver => (
+            LeaseReleased,
             "Nobody leads. The minimum hold of the last leader is over.",
         ),
-        Phase::Free(Vacancy::Expired) => (
-            Reason::LeaseExpired,
+        Vacancy::Expired => (
+            LeaseExpired,
             "Nobody leads. The last leader did not renew the lock in time. Any instance can take over.",
         ),
-        Phase::Free(Vacancy::Wiped) if !lock.has_expired(now) => (
-            Reason::HolderWiped,
+        Vacancy::Wiped if !lease.lock.has_expired(now) => (
+            HolderWiped,
             "Somebody removed the leader from the Lease. The leader may not know that, so others wait until the TTL has passed.",
         ),
-        Phase::Free(Vacancy::Crashed) if lock.crash_reason.as_deref() == Some(WorkReport::RESTARTED) => (
-            Reason::LeaderCrashed,
+        Vacancy::Crashed if lease.lock.crash_reason.as_deref() == Some(WorkReport::RESTARTED) => (
+            LeaderCrashed,
             "Nobody leads. The last leader crashed, and its restarted container released the lock.",
         ),
-        Phase::Free(Vacancy::Crashed) => (
-            Reason::LeaderCrashed,
+        Vacancy::Crashed => (
+            LeaderCrashed,
             "Nobody leads. The last leader crashed, and the operator released the lock.",
         ),
-        Phase::Free(Vacancy::Released) => (
-            Reason::LeaseReleased,
-            "Nobody leads. The last leader released the lock.",
-        ),
-        Phase::Free(_) => (Reason::LeaseFree, "Nobody leads."),
+        Vacancy::Released => (LeaseReleased, "Nobody leads. The last leader released the lock."),
+        _ => (LeaseFree, "Nobody leads."),
     }
 }

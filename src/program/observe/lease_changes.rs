@@ -92,12 +92,8 @@ fn changes(
 /// The values to compare. A stream is reported when any of them changes.
 fn news(stream: &ObservedStream, renewals: bool) -> impl PartialEq + use<> {
     let conditions = stream.details.as_ref().map(|details| {
-        (
-            details.ready.clone(),
-            details.held.clone(),
-            details.working.clone(),
-            stream.recent_skips(details.observed_at).is_some(),
-        )
+        let has_skips = stream.recent_skips(details.observed_at).is_some();
+        (details.conditions.clone(), has_skips)
     });
     let lease = stream.lease().map(|lease| {
         (

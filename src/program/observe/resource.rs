@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
-use jiff::SignedDuration;
+use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{self as meta, Time};
 use kube::{ResourceExt, api::ListParams};
-use serde::{
-    Deserialize,
-    de::value::{Error, StrDeserializer},
+use serde::de::{
+    DeserializeOwned,
+    value::{Error, StrDeserializer},
 };
 
 use super::{
-    conditions::{Condition, Reason},
+    conditions::{Condition, Conditions, Reason},
     observation::{End, Term, whole_seconds},
     state::StreamState,
     stream::{LeaseDetails, ObservedStream},
@@ -19,8 +19,8 @@ use super::{
 };
 use crate::{
     crd::{
-        ChangeStreamLeader, ChangeStreamLeaderSpec, ChangeStreamLeaderStatus, Ended, HELD, PastLeader, READY,
-        StatusPolicy, WORKING, WorkStatus,
+        CRASH_TAKEOVER, ChangeStreamLeader, ChangeStreamLeaderSpec, ChangeStreamLeaderStatus, Ended, HELD,
+        PastLeader, READY, StatusPolicy, WORKING, WorkStatus,
     },
     lock::{Message, Outcome, Phase, Ttl, WorkRecord, is_endless_pause},
 };
@@ -118,14 +118,17 @@ pub(crate) fn recorded_in(
             })
         }),
         last_finished: status.last_finished_time.as_ref().map(|time| time.0),
+        overdue_at: (state(status) == Some(StreamState::Overdue)).then_some(Timestamp::MIN),
         is_declared,
         details: Some(Box::new(LeaseDetails {
             namespace: namespace.unwrap_or_default(),
             lease_name: lease_name_of(spec),
             version: version(status),
-            ready: condition(status, READY),
-            held: condition(status, HELD),
-            working: condition(status, WORKING),
+            conditions: Conditions {
+                ready: condition(status, READY),
+                held: condition(status, HELD),
+                working: condition(status, WORKING),
+            },
             ..LeaseDetails::default()
         })),
         ..ObservedStream::default()
@@ -138,20 +141,18 @@ pub(crate) fn version(status: &ChangeStreamLeaderStatus) -> Option<u64> {
 }
 
 pub(crate) fn reason(status: &ChangeStreamLeaderStatus, type_: &str) -> Option<Reason> {
-    Reason::deserialize(StrDeserializer::<Error>::new(&status.condition(type_)?.reason)).ok()
+    variant(&status.condition(type_)?.reason)
 }
 
 /// The state that a status shows. `None` without the condition `Working`, as in the format of commit bb5ed98e.
 pub(crate) fn state(status: &ChangeStreamLeaderStatus) -> Option<StreamState> {
-    StreamState::deserialize(StrDeserializer::<Error>::new(&status.condition(WORKING)?.reason)).ok()
+    variant(&status.condition(WORKING)?.reason)
 }
 
 pub(crate) fn condition(status: &ChangeStreamLeaderStatus, type_: &str) -> Option<Condition> {
     let stored = status.condition(type_)?;
     Some(Condition {
-        is_true: [true, false]
-            .into_iter()
-            .find(|is_true| stored.status == truth(Some(*is_true))),
+        is_true: stored.status.to_lowercase().parse().ok(),
         reason: reason(status, type_),
         message: stored.message.clone().into(),
         since: stored.last_transition_time.0,
@@ -159,6 +160,7 @@ pub(crate) fn condition(status: &ChangeStreamLeaderStatus, type_: &str) -> Optio
 }
 
 fn term(past: &PastLeader) -> Term {
+    let outcome = |name: &str| variant(&name.to_lowercase()).unwrap_or(Outcome::Unknown);
     Term {
         holder: past.holder_identity.clone(),
         transitions: past.lease_transitions,
@@ -175,8 +177,17 @@ fn term(past: &PastLeader) -> Term {
     }
 }
 
-fn outcome(name: &str) -> Outcome {
-    Outcome::deserialize(StrDeserializer::<Error>::new(&name.to_lowercase())).unwrap_or(Outcome::Unknown)
+/// The variant of an enum that has this name.
+fn variant<T: DeserializeOwned>(name: &str) -> Option<T> {
+    T::deserialize(StrDeserializer::<Error>::new(name)).ok()
+}
+
+/// An object without a status, for this stream and its Lease.
+pub(crate) fn new_object(namespace: &str, name: &str, stream: &str, lease_name: &str) -> ChangeStreamLeader {
+    let mut object = ChangeStreamLeader::new(name, ChangeStreamLeaderSpec::new(stream));
+    object.metadata.namespace = Some(namespace.to_owned());
+    object.spec.lease_name = Some(lease_name.to_owned());
+    object
 }
 
 /// The object that `kubectl get csleaders` would show if an operator had just updated it. `None` outside Kubernetes.
@@ -184,46 +195,71 @@ pub(crate) fn object(stream: &ObservedStream) -> serde_json::Result<Option<Chang
     let Some(details) = &stream.details else {
         return Ok(None);
     };
+    let lease_name = &details.lease_name;
     let mut object = match &details.object {
         Some(stored) => serde_json::from_str(stored)?,
-        None => {
-            let mut spec = ChangeStreamLeaderSpec::new(&stream.name);
-            spec.lease_name = Some(details.lease_name.clone());
-            let mut object = ChangeStreamLeader::new(&details.lease_name, spec);
-            object.metadata.namespace = Some(details.namespace.clone());
-            object
-        }
+        None => new_object(&details.namespace, lease_name, &stream.name, lease_name),
     };
-    let mut status = status(stream, object.metadata.generation, StatusPolicy::Full);
-    if object.spec.paused.is_some() && stream.pause().is_none() {
+    let unmet_pause = (object.spec.paused.is_some() && stream.pause().is_none()).then(|| {
         let text = "spec.paused is not in effect. Only the operator knows why: `kubectl describe csleaders` shows its answer.";
-        let since = status
-            .condition(READY)
-            .map_or(details.observed_at, |ready| ready.last_transition_time.0);
-        replace_ready(&mut status, &Condition::new(Reason::Pausing, text, since));
-    }
-    object.status = Some(status);
+        let ready = details.conditions.ready.as_ref();
+        Condition::new(Reason::Pausing, text, ready.map_or(details.observed_at, |ready| ready.since))
+    });
+    let choices = StatusChoices {
+        generation: object.metadata.generation,
+        policy: StatusPolicy::Full,
+        expiry: expiry(stream, StatusPolicy::Full),
+        unmet_pause,
+        crash_takeover: None,
+    };
+    object.status = Some(status(stream, choices));
     Ok(Some(object))
 }
 
-/// The status of an object with this generation. Its holders are not escaped.
-pub(crate) fn status(
-    stream: &ObservedStream,
-    generation: Option<i64>,
-    policy: StatusPolicy,
-) -> ChangeStreamLeaderStatus {
+/// The parts of a status that its writer chooses.
+pub(crate) struct StatusChoices {
+    pub(crate) generation: Option<i64>,
+    pub(crate) policy: StatusPolicy,
+    pub(crate) expiry: Expiry,
+    /// Replaces the condition `Ready`, if the Lease differs from `spec.paused`.
+    pub(crate) unmet_pause: Option<Condition>,
+    pub(crate) crash_takeover: Option<Condition>,
+}
+
+/// The fields `expirationTime` and `expires`.
+pub(crate) struct Expiry {
+    pub(crate) time: Option<Time>,
+    pub(crate) text: Option<String>,
+}
+
+/// When the lock expires. The text stays true after a renewal, such as "within 15s".
+pub(crate) fn expiry(stream: &ObservedStream, policy: StatusPolicy) -> Expiry {
+    let Some((leader, lease)) = stream.leader().zip(stream.lease()) else {
+        return Expiry {
+            time: None,
+            text: None,
+        };
+    };
+    let ttl = lease.lock.ttl.or(lease.duration);
+    if ttl.is_some_and(|ttl| is_endless_pause(&leader.holder, ttl)) {
+        let text = Some("never".to_owned());
+        return Expiry { time: None, text };
+    }
+    let is_watched = lease.is_labelled() || lease.foreign.is_some();
+    let has_time = policy == StatusPolicy::Full && ttl >= Some(SHORTEST_TTL) && is_watched;
+    Expiry {
+        time: stream.expires_at.filter(|_| has_time).map(time),
+        text: Some(within(lease.duration)),
+    }
+}
+
+/// The status that shows `stream`. This does not escape its holders.
+pub(crate) fn status(stream: &ObservedStream, choices: StatusChoices) -> ChangeStreamLeaderStatus {
     let (leader, lease) = (stream.leader(), stream.lease());
     let own_lease = lease.filter(|lease| lease.may_lock(&stream.name));
-    let ttl = lease.and_then(|lease| lease.lock.ttl.or(lease.duration));
-    let is_endless = leader
-        .zip(ttl)
-        .is_some_and(|(leader, ttl)| is_endless_pause(&leader.holder, ttl));
-    let shows_expiry = policy == StatusPolicy::Full
-        && ttl >= Some(SHORTEST_TTL)
-        && lease.is_some_and(|lease| lease.is_labelled() || lease.foreign.is_some())
-        && !is_endless;
-    let mut status = ChangeStreamLeaderStatus {
-        observed_generation: generation,
+    ChangeStreamLeaderStatus {
+        conditions: conditions(stream, &choices).unwrap_or_default(),
+        observed_generation: choices.generation,
         lease_name: stream.lease_name().map(str::to_owned),
         holder_identity: stream.holder().map(str::to_owned),
         acquire_time: leader.and_then(|leader| leader.from).map(time),
@@ -231,43 +267,41 @@ pub(crate) fn status(
         lease_transitions: leader
             .and_then(|leader| leader.transitions)
             .or_else(|| own_lease?.transitions),
-        expiration_time: stream.expires_at.filter(|_| shows_expiry).map(time),
-        expires: leader.and(lease).map(|lease| {
-            if is_endless {
-                "never".to_owned()
-            } else {
-                within(lease.duration)
-            }
-        }),
+        expiration_time: choices.expiry.time,
+        expires: choices.expiry.text,
         fencing_token: stream.token(),
         lease_uid: lease.and_then(ResourceExt::uid),
         lease_resource_version: lease.map(|lease| lease.version.to_string()),
-        work: stream.work.as_deref().map(|record| work(record, policy)),
+        work: stream.work.as_deref().map(|record| work(record, choices.policy)),
         last_finished_time: stream.last_finished.map(time),
         history: stream.timeline.past.iter().map(past_leader).collect(),
-        conditions: Vec::new(),
-    };
-    for (type_, condition) in stream.details.iter().flat_map(|details| {
-        [
-            (READY, &details.ready),
-            (HELD, &details.held),
-            (WORKING, &details.working),
-        ]
-    }) {
-        if let Some(condition) = condition {
-            add_condition(&mut status, type_, condition);
-        }
     }
-    if let Some((why, details)) = why_mut(&mut status).zip(stream.details.as_ref()) {
-        *why += &stream.skips_note(details.observed_at, policy == StatusPolicy::Full);
-    }
-    status
 }
 
-/// The text of the column WHY.
-pub(crate) fn why_mut(status: &mut ChangeStreamLeaderStatus) -> Option<&mut String> {
-    let mut conditions = status.conditions.iter_mut();
-    Some(&mut conditions.find(|condition| condition.type_ == WORKING)?.message)
+fn conditions(stream: &ObservedStream, choices: &StatusChoices) -> Option<Vec<meta::Condition>> {
+    let details = stream.details.as_ref()?;
+    let Conditions { ready, held, working } = &details.conditions;
+    // The message of `Working` is the column WHY. It repeats an unmet pause, because the table has no column for `Ready`.
+    let skips = stream.skips_note(details.observed_at, choices.policy == StatusPolicy::Full);
+    let pause = choices.unmet_pause.as_ref();
+    let more_why = skips + &pause.map_or_default(|pause| format!(" {}", pause.message));
+    let stored = |type_: &str, condition: Option<&Condition>, more: &str| {
+        condition.map(|condition| meta::Condition {
+            type_: type_.to_owned(),
+            status: truth(condition.is_true).to_owned(),
+            reason: condition.reason.as_ref().map_or_default(Reason::to_string),
+            message: format!("{}{more}", condition.message),
+            observed_generation: choices.generation,
+            last_transition_time: Time(condition.since),
+        })
+    };
+    let conditions = [
+        stored(READY, pause.or(ready.as_ref()), ""),
+        stored(HELD, held.as_ref(), ""),
+        stored(WORKING, working.as_ref(), &more_why),
+        stored(CRASH_TAKEOVER, choices.crash_takeover.as_ref(), ""),
+    ];
+    Some(conditions.into_iter().flatten().collect())
 }
 
 /// The longest time that a lock can have left. Without a TTL in the Lease, standbys assume the default.
@@ -275,28 +309,6 @@ fn within(ttl: Option<Duration>) -> String {
     let ttl =
         SignedDuration::try_from(ttl.unwrap_or(Ttl::DEFAULT.as_duration())).unwrap_or(SignedDuration::MAX);
     format!("within {}", format!("{ttl:#}").replace(' ', ""))
-}
-
-/// Replaces `Ready` with a problem that the Lease alone does not show. Also appends it to WHY, because the table has no `Ready` column.
-pub(crate) fn replace_ready(status: &mut ChangeStreamLeaderStatus, ready: &Condition) {
-    if let Some(why) = why_mut(status) {
-        *why = format!("{why} {}", ready.message);
-    }
-    status.conditions.retain(|condition| condition.type_ != READY);
-    add_condition(status, READY, ready);
-    // Move `Ready` back to the front.
-    status.conditions.rotate_right(1);
-}
-
-pub(crate) fn add_condition(status: &mut ChangeStreamLeaderStatus, type_: &str, condition: &Condition) {
-    status.conditions.push(meta::Condition {
-        type_: type_.to_owned(),
-        status: truth(condition.is_true).to_owned(),
-        reason: condition.reason.as_ref().map_or_default(Reason::to_string),
-        message: condition.message.to_string(),
-        observed_generation: status.observed_generation,
-        last_transition_time: Time(condition.since),
-    });
 }
 
 pub(crate) fn work(record: &WorkRecord, policy: StatusPolicy) -> WorkStatus {
@@ -336,6 +348,6 @@ fn truth(is_true: Option<bool>) -> &'static str {
     }
 }
 
-fn time(at: jiff::Timestamp) -> Time {
+fn time(at: Timestamp) -> Time {
     Time(whole_seconds(at))
 }

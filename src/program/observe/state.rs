@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     observation::{Observation, escaped_holder},
-    stream::{LeaseDetails, ObservedStream},
+    stream::ObservedStream,
 };
 use crate::lock::{Outcome, Phase, Vacancy, WorkRecord};
 
@@ -59,6 +59,10 @@ impl Observation {
         let left = (ttl / 3).min(ttl.saturating_sub(SILENCE_MIN));
         self.expiry.filter(|_| !left.is_zero())?.checked_sub(left).ok()
     }
+
+    pub(crate) fn is_overdue(&self, now: Timestamp) -> bool {
+        self.overdue_at().is_some_and(|at| at <= now) && !self.has_expired(now)
+    }
 }
 
 impl ObservedStream {
@@ -78,16 +82,13 @@ impl ObservedStream {
         let work = self.work.as_deref();
         let trouble = work.and_then(trouble);
         let outcome = work.and_then(|work| work.outcome);
-        // A leader that was found overdue stays so, because the store's time is only known to a second, and `now` may step back.
-        let is_overdue = self.details.as_deref().is_some_and(LeaseDetails::is_overdue)
-            || self.overdue_at.is_some_and(|at| at <= now);
         let sequel = match self.phase {
             Phase::Paused { .. } => {
                 let reason = escaped_holder(self.pause().unwrap_or_default());
                 return (StreamState::Paused, format!("The stream is paused: {reason}."));
             }
             Phase::Free(_) => " Nobody leads now.",
-            _ if is_overdue => {
+            _ if self.overdue_at.is_some_and(|at| at <= now) => {
                 let why =
                     "The leader has missed its renewals. A standby can take over when the lock expires.";
                 let why = trouble.map_or_else(|| why.to_owned(), |trouble| format!("{why} {trouble}"));
@@ -107,32 +108,52 @@ impl ObservedStream {
             };
             return (state, trouble + sequel);
         }
-        let (state, why) = match (self.phase, outcome) {
-            (Phase::Free(Vacancy::Expired), _) if self.is_abandoned(now) => (
-                StreamState::Idle,
-                "The Lease of another tool expired more than an hour ago, so it looks abandoned.",
-            ),
-            (Phase::Free(Vacancy::Expired), _) if work.is_some_and(|work| work.hold_until.is_some()) => (
-                StreamState::NoLeader,
-                "The last run did not renew the lock in time. The job runs again only after its minimum hold.",
-            ),
-            (Phase::Free(vacancy), _) => vacant(vacancy, outcome, self.is_declared),
+        let (state, why) = match self.phase {
+            Phase::Free(vacancy) => self.vacant(vacancy, now),
             _ if self.is_foreign() => (StreamState::Leading, "An instance of another tool leads."),
-            (_, None) => return (StreamState::Leading, leading(work)),
-            (_, Some(Outcome::Finished)) => (
-                StreamState::Idle,
-                "The last run finished. The lock stays held for its minimum hold.",
-            ),
-            (_, Some(Outcome::Stopped)) => (
-                StreamState::Idle,
-                "The last run was stopped, and may be incomplete. The lock stays held for its minimum hold.",
-            ),
-            (_, Some(_)) => (
-                StreamState::Idle,
-                "The work has ended. The lock stays held for its minimum hold.",
-            ),
+            _ => match outcome {
+                None => return (StreamState::Leading, leading(work)),
+                Some(outcome) => (StreamState::Idle, holding(outcome)),
+            },
         };
         (state, why.to_owned())
+    }
+
+    /// The state of a stream that has neither a leader nor a failure.
+    fn vacant(&self, vacancy: Vacancy, now: Timestamp) -> (StreamState, &'static str) {
+        use StreamState::{Idle, NoLeader};
+        let (work, is_declared) = (self.work.as_deref(), self.is_declared);
+        let why = match vacancy {
+            Vacancy::Released | Vacancy::HoldOver | Vacancy::PauseOver => {
+                match work.and_then(|work| work.outcome) {
+                    Some(Outcome::Finished) => return (Idle, "The last run finished."),
+                    _ if is_declared => {
+                        "The stream is declared, but its last leader stopped, and no other has started."
+                    }
+                    _ => return (Idle, "The last leader stopped, and no other has started."),
+                }
+            }
+            Vacancy::Unused if !is_declared => return (Idle, "The lock is free."),
+            Vacancy::Unused => "The stream is declared, but no instance leads it.",
+            Vacancy::NoRecord if is_declared => {
+                "The stream is declared, but no instance has asked for its lock."
+            }
+            Vacancy::NoRecord => "Nobody leads, and the store has no record of the stream.",
+            Vacancy::Expired if self.is_abandoned(now) => {
+                let why = "The Lease of another tool expired more than an hour ago, so it looks abandoned.";
+                return (Idle, why);
+            }
+            Vacancy::Expired if work.is_some_and(|work| work.hold_until.is_some()) => {
+                "The last run did not renew the lock in time. The job runs again only after its minimum hold."
+            }
+            Vacancy::Expired => {
+                "The last leader did not renew the lock in time, and no other has taken over."
+            }
+            Vacancy::Crashed => "The last leader crashed, and no other has taken over.",
+            Vacancy::Wiped => "Somebody removed the leader from the Lease.",
+            Vacancy::Conflict => "The Lease belongs to another stream.",
+        };
+        (NoLeader, why)
     }
 
     /// Whether the work runs again after a single failure. As with a Pod, only a crash loop counts as failing.
@@ -193,31 +214,14 @@ fn leading(work: Option<&WorkRecord>) -> String {
     }
 }
 
-/// The state of a stream that has neither a leader nor a failure.
-fn vacant(vacancy: Vacancy, outcome: Option<Outcome>, is_declared: bool) -> (StreamState, &'static str) {
-    let why = match vacancy {
-        Vacancy::Released | Vacancy::HoldOver | Vacancy::PauseOver => match outcome {
-            Some(Outcome::Finished) => return (StreamState::Idle, "The last run finished."),
-            _ if is_declared => {
-                "The stream is declared, but its last leader stopped, and no other has started."
-            }
-            _ => {
-                return (
-                    StreamState::Idle,
-                    "The last leader stopped, and no other has started.",
-                );
-            }
-        },
-        Vacancy::Unused if !is_declared => return (StreamState::Idle, "The lock is free."),
-        Vacancy::Unused => "The stream is declared, but no instance leads it.",
-        Vacancy::NoRecord if is_declared => "The stream is declared, but no instance has asked for its lock.",
-        Vacancy::NoRecord => "Nobody leads, and the store has no record of the stream.",
-        Vacancy::Expired => "The last leader did not renew the lock in time, and no other has taken over.",
-        Vacancy::Crashed => "The last leader crashed, and no other has taken over.",
-        Vacancy::Wiped => "Somebody removed the leader from the Lease.",
-        Vacancy::Conflict => "The Lease belongs to another stream.",
-    };
-    (StreamState::NoLeader, why)
+fn holding(outcome: Outcome) -> &'static str {
+    match outcome {
+        Outcome::Finished => "The last run finished. The lock stays held for its minimum hold.",
+        Outcome::Stopped => {
+            "The last run was stopped, and may be incomplete. The lock stays held for its minimum hold."
+        }
+        _ => "The work has ended. The lock stays held for its minimum hold.",
+    }
 }
 
 #[cfg(test)]

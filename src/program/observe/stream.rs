@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use kube::Resource as _;
 
 use super::{
-    conditions::{Condition, Reason, conditions},
+    conditions::{Condition, Conditions},
     lease::ObservedLease,
     observation::{Observation, Term, whole_seconds},
     timeline::Timeline,
@@ -48,7 +48,8 @@ pub(crate) struct ObservedStream {
     pub(crate) timeline: Timeline,
     /// When the lock of the present leader expires, on the store's clock.
     pub(crate) expires_at: Option<Timestamp>,
-    /// The time at which the present leader becomes overdue. `None` if no renewal is expected.
+    /// The time at which the present leader becomes overdue. `None` if no renewal is expected. Once the leader was found overdue, this is
+    /// [`Timestamp::MIN`], because the store's time is only known to a second, and may step back.
     pub(crate) overdue_at: Option<Timestamp>,
     /// The report of the present or the last holder. `None` if it reports nothing, as with other tools.
     pub(crate) work: Option<Box<WorkRecord>>,
@@ -73,19 +74,10 @@ pub(crate) struct LeaseDetails {
     pub(crate) lease: Option<Arc<ObservedLease>>,
     /// The resourceVersion that the conditions are about.
     pub(super) version: Option<u64>,
-    pub(super) ready: Option<Condition>,
-    pub(super) held: Option<Condition>,
-    pub(super) working: Option<Condition>,
+    pub(super) conditions: Conditions,
     pub(super) observed_at: Timestamp,
     /// The stream's `ChangeStreamLeader` without its status. It is kept as JSON, because parsed it needs more memory than all other fields.
     pub(super) object: Option<Box<str>>,
-}
-
-impl LeaseDetails {
-    /// Whether the leader of this version of the Lease was found overdue.
-    pub(super) fn is_overdue(&self) -> bool {
-        self.working.as_ref().and_then(|working| working.reason) == Some(Reason::Overdue)
-    }
 }
 
 impl ObservedStream {
@@ -177,20 +169,22 @@ impl ObservedStream {
 
     /// Updates the stream from its current Lease. `lease` is `None` if there is none.
     pub(crate) fn observe_lease(&mut self, lease: Option<Arc<ObservedLease>>, now: Timestamp) {
-        let Some(mut details) = self.details.take() else {
-            return;
-        };
+        let Some(details) = &mut self.details else { return };
         let version = lease.as_ref().map(|lease| lease.version);
-        // Another operator replica may have found this version expired. If so, allow for clock skew, so that our clock does not revive it.
-        let was_free = details.version == version
-            && details
-                .held
-                .as_ref()
-                .is_some_and(|held| held.is_true == Some(false));
-        let was_overdue = details.version == version && details.is_overdue();
+        let is_same_version = details.version == version;
+        (details.lease, details.version, details.observed_at) = (lease.clone(), version, now);
+        let earlier = std::mem::take(&mut details.conditions);
+        // Another operator replica may have found this version expired or overdue. If so, allow for clock skew, so that our clock does
+        // not revive it.
+        let was_free = earlier
+            .held
+            .as_ref()
+            .is_some_and(|held| held.is_true == Some(false));
+        let was_overdue = self.overdue_at == Some(Timestamp::MIN);
         let skewed = now.checked_add(CLOCK_SKEW).unwrap_or(now);
-        let [judged_at, overdue_by] = [was_free, was_overdue].map(|was| if was { skewed } else { now });
-        match &lease {
+        let [judged_at, overdue_by] =
+            [was_free, was_overdue].map(|was| if was && is_same_version { skewed } else { now });
+        match lease {
             None => self.observe(None, &Observation::default(), now),
             Some(lease) if lease.may_lock(&self.name) => {
                 self.observe(lease.meta().uid.as_deref(), &lease.lock, judged_at);
@@ -201,24 +195,12 @@ impl ObservedStream {
         for end in self.timeline.past.iter_mut().filter_map(|term| term.end.as_mut()) {
             end.at = end.at.map(whole_seconds);
         }
-        let (ready, held) = conditions(
-            &self.name,
-            &details.lease_name,
-            lease.as_deref(),
-            self.is_declared,
-            judged_at,
-            overdue_by,
-            now,
-        );
-        details.ready = Some(ready.after(details.ready.as_ref()));
-        details.held = Some(held.after(details.held.as_ref()));
-        (details.lease, details.version, details.observed_at) = (lease, version, now);
-        // Remove the old `Working` condition first, so that it does not affect the new state.
-        let earlier = details.working.take();
-        self.details = Some(details);
-        let working = Condition::working(self.state_without_skips(overdue_by), now).after(earlier.as_ref());
+        if self.overdue_at.is_some_and(|at| at <= overdue_by) {
+            self.overdue_at = Some(Timestamp::MIN);
+        }
+        let conditions = earlier.next(self, judged_at, now);
         if let Some(details) = &mut self.details {
-            details.working = Some(working);
+            details.conditions = conditions;
         }
     }
 
@@ -242,9 +224,9 @@ impl ObservedStream {
         self.leader()?.pause()
     }
 
-    /// The reason of the condition `Held`. `None` outside Kubernetes.
-    pub(crate) fn held_reason(&self) -> Option<Reason> {
-        self.details.as_ref()?.held.as_ref()?.reason
+    /// The condition `Held`. `None` outside Kubernetes.
+    pub(crate) fn held(&self) -> Option<&Condition> {
+        self.details.as_ref()?.conditions.held.as_ref()
     }
 
     /// The Pod or host of the leader.
@@ -283,10 +265,7 @@ impl ObservedStream {
         if let Some(reason) = self.pause() {
             return format!("The stream is paused: {reason}.");
         }
-        match (
-            self.holder(),
-            self.details.as_ref().and_then(|details| details.held.as_ref()),
-        ) {
+        match (self.holder(), self.held()) {
             (Some(holder), _) => format!("{holder} leads."),
             (None, Some(held)) => held.message.to_string(),
             (None, None) => "Nobody leads.".to_owned(),

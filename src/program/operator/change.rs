@@ -1,38 +1,13 @@
-//! Finds the changes of leadership and the failures that a new status shows, and reports them in the log and as Kubernetes Events.
+//! Finds the changes of leadership and the failures that a new status shows. All of it is pure.
 
-use k8s_openapi::api::core::v1::ObjectReference;
-use kube::{
-    Resource, ResourceExt,
-    runtime::events::EventType::{self, Normal, Warning},
-};
+use kube::runtime::events::EventType::{self, Normal, Warning};
 
-use super::{cached_object::CachedObject, context::Context, exits::Exit, plan::Plan};
+use super::cached_object::CachedObject;
 use crate::{
     crd::{ChangeStreamLeaderStatus, Ended},
     lock::Outcome,
-    program::{
-        observe::{ObservedStream, conditions::Reason, state},
-        targets,
-        text::printable,
-    },
+    program::observe::{ObservedStream, conditions::Reason, state},
 };
-
-/// Reports the Events of a plan whose status was written.
-pub(crate) async fn report(context: &Context, object: &CachedObject, plan: &Plan) {
-    for change in &plan.events {
-        tracing::info!(
-            target: targets::OPERATOR_CHANGE, stream = object.spec.stream_name,
-            namespace = object.namespace(),
-            lease = plan.status.lease_name,
-            holder = plan.status.holder_identity,
-            token = plan.status.fencing_token,
-            reason = change.reason,
-            "{}",
-            change.text
-        );
-        change.publish(context, &object.object_ref(&())).await;
-    }
-}
 
 /// A change to report, as a Kubernetes Event and as a log line.
 pub(crate) struct Change {
@@ -41,46 +16,12 @@ pub(crate) struct Change {
     pub(crate) text: String,
 }
 
-impl Change {
-    /// The release of a lock whose leader's container has ended.
-    pub(crate) fn exit(leader: &str, exit: &Exit) -> Self {
-        let Exit {
-            pod, reason, code, ..
-        } = exit;
-        let leader = printable(leader);
-        let (type_, event, verb) = if exit.is_stop {
-            (Normal, "LeaderStopped", "stopped")
-        } else {
-            (Warning, "LeaderCrashed", "crashed")
-        };
-        Self {
-            type_,
-            reason: event,
-            text: format!(
-                "{leader} {verb} in Pod {pod}: {reason}, exit code {code}. The operator released the lock."
-            ),
-        }
-    }
-
-    pub(crate) async fn publish(&self, context: &Context, regarding: &ObjectReference) {
-        if let Some(events) = &context.events {
-            events
-                .publish(regarding, self.type_, self.reason, &self.text)
-                .await;
-        }
-    }
-}
-
 /// The changes since the status of `object`. `after` is the status that shows `stream`.
 pub(super) fn changes(
     object: &CachedObject,
     after: &ChangeStreamLeaderStatus,
     stream: &ObservedStream,
 ) -> Vec<Change> {
-    let found = [
-        work_change(&object.status, after, stream),
-        leader_change(object, after, stream),
-    ];
     // Users alert on Warning Events, and most foreign Leases that expire are merely abandoned. So a discovered object for a
     // foreign Lease gets only Normal Events, and none for its first status.
     let is_informational = object.is_discovered && stream.is_foreign() && !object.was_ours();
@@ -92,7 +33,11 @@ pub(super) fn changes(
         reason,
         text,
     };
-    found.into_iter().flatten().map(change).collect()
+    let found = work_change(&object.status, after, stream).into_iter();
+    found
+        .chain(leader_change(object, after, stream))
+        .map(change)
+        .collect()
 }
 
 /// The type, reason and text of a [`Change`], if there is one.
@@ -126,7 +71,7 @@ fn work_change(
 /// same.
 fn leader_change(object: &CachedObject, after: &ChangeStreamLeaderStatus, stream: &ObservedStream) -> Found {
     let before = &object.status;
-    let held = stream.held_reason()?;
+    let held = stream.held()?.reason?;
     let was_paused = object.held == Some(Reason::Paused);
     let is_same =
         (&before.holder_identity, before.fencing_token) == (&after.holder_identity, after.fencing_token);

@@ -2,11 +2,12 @@
 
 use std::sync::{Arc, Mutex};
 
+use k8s_openapi::api::core::v1::ObjectReference;
 use kube::{Client, Config, api::PostParams};
 
 use super::{
-    Args, events::Events, limiter::Limiter, metrics::Metrics, opt_in::Offer, pod_lists::PodLists,
-    requests::Requests,
+    Args, change::Change, events::Events, limiter::Limiter, metrics::Metrics, opt_in::Offer,
+    pod_lists::PodLists, requests::Requests,
 };
 use crate::program::observe::connection::Connection;
 
@@ -30,6 +31,16 @@ pub(crate) struct Context {
     pub(crate) pod_lists: PodLists,
     /// `None` if namespaces cannot opt in.
     pub(crate) offer: Option<Offer>,
+}
+
+impl Context {
+    /// Sends a Kubernetes Event, unless they are turned off.
+    pub(crate) async fn publish(&self, change: &Change, regarding: &ObjectReference) {
+        if let Some(events) = &self.events {
+            let Change { type_, reason, text } = change;
+            events.publish(regarding, *type_, reason, text).await;
+        }
+    }
 }
 
 /// The parameters of a create or an update, with the operator as the field manager.

@@ -47,7 +47,7 @@ const REVIEW_INTERVAL: Duration = Duration::from_secs(20);
 const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
 /// After this many failures of a namespace's first review, its statuses say that the reviews fail. That takes about ten seconds.
 const FAILURES_MAX: u32 = 5;
-/// Reviews continue for at least this long after the last [`ask`], because a job holds its lock only while it runs.
+/// Reviews continue for at least this long after the last [`keep_reviewing`], because a job holds its lock only while it runs.
 const LINGER: Duration = Duration::from_secs(300);
 
 /// The message for [`Permission::Unknown`].
@@ -124,13 +124,13 @@ pub(crate) struct OptIns {
 #[derive(Default)]
 struct Reviewed {
     permission: Permission,
-    /// Whether a Lease or an object has asked for a feature in the current [`LINGER`] period.
-    has_asked: bool,
+    /// Whether a Lease has needed a feature in the current [`LINGER`] period.
+    is_needed: bool,
 }
 
 impl OptIns {
-    fn update<T>(&self, namespace: &Arc<str>, update: impl FnOnce(&mut Reviewed) -> T) -> T {
-        update(lock(&self.namespaces).entry(Arc::clone(namespace)).or_default())
+    fn update<T>(&self, namespace: &str, update: impl FnOnce(&mut Reviewed) -> T) -> T {
+        update(lock(&self.namespaces).entry(namespace.into()).or_default())
     }
 }
 
@@ -139,25 +139,31 @@ fn offer<'a>(controller: &'a Controller, namespace: &str) -> Option<&'a Offer> {
     offer.filter(|offer| offer.includes(namespace))
 }
 
-/// Whether a feature is enabled in a namespace. Unless the feature's list names the namespace, this returns the result of the last
-/// review, and keeps the reviews going. So call it only for a Lease or an object that needs the feature.
-///
-/// When the result changes, the namespace's Leases and objects are reconciled.
-pub(crate) fn ask(controller: &Controller, namespace: &str, listed: &[String]) -> Permission {
+/// Whether a feature is enabled in a namespace. Unless the feature's list names the namespace, this is the result of the last review.
+pub(crate) fn permission(controller: &Controller, namespace: &str, listed: &[String]) -> Permission {
     if listed.iter().any(|listed| listed == namespace) {
         return Permission::Granted;
     }
-    if offer(controller, namespace).is_none() {
-        return Permission::Denied;
+    match lock(&controller.opt_ins.namespaces).get(namespace) {
+        Some(reviewed) => reviewed.permission,
+        None if offer(controller, namespace).is_some() => Permission::Pending,
+        None => Permission::Denied,
     }
-    let OptIns { queue, namespaces } = &controller.opt_ins;
-    let mut namespaces = lock(namespaces);
-    let reviewed = namespaces.entry(namespace.into()).or_insert_with(|| {
-        queue.add(Key::new(Some(namespace), ""));
-        Reviewed::default()
-    });
-    reviewed.has_asked = true;
-    reviewed.permission
+}
+
+/// Starts or prolongs the reviews of a namespace, unless the feature's list names it. Call this for each Lease that needs the feature.
+///
+/// When the result changes, the namespace's Leases and objects are reconciled.
+pub(crate) fn keep_reviewing(controller: &Controller, namespace: &str, listed: &[String]) {
+    if offer(controller, namespace).is_some() && listed.iter().all(|listed| listed != namespace) {
+        let OptIns { queue, namespaces } = &controller.opt_ins;
+        if !lock(namespaces).contains_key(namespace) {
+            queue.add(Key::new(Some(namespace), ""));
+        }
+        controller
+            .opt_ins
+            .update(namespace, |reviewed| reviewed.is_needed = true);
+    }
 }
 
 /// Tells a user how to enable a feature in a namespace. `list` is the chart's value that lists the feature's namespaces.
@@ -176,7 +182,7 @@ pub(crate) fn how_to_enable(controller: &Controller, namespace: &str, list: &str
     }
 }
 
-/// Reviews the namespaces that [`ask`], until dropped.
+/// Reviews the namespaces that need a feature, until dropped.
 pub(crate) fn run(controller: &Controller) -> impl Future<Output = ()> {
     let opt_ins = &controller.opt_ins;
     // Forget earlier results, because permissions may have changed while another replica was elected.
@@ -194,40 +200,38 @@ pub(crate) fn run(controller: &Controller) -> impl Future<Output = ()> {
     })
 }
 
-/// Completes when the namespace has not asked for a whole [`LINGER`] period.
-async fn until_unused(controller: &Controller, namespace: &Arc<str>) {
+/// Completes after a whole [`LINGER`] period in which nothing in the namespace needed crash takeover or a pause.
+async fn until_unused(controller: &Controller, namespace: &str) {
     loop {
         // Without jitter, all namespaces would be enqueued together after an election.
         sleep(LINGER + random_below(LINGER / 2)).await;
-        let has_asked = |reviewed: &mut Reviewed| take(&mut reviewed.has_asked);
-        if !controller.opt_ins.update(namespace, has_asked) {
+        let is_needed = |reviewed: &mut Reviewed| take(&mut reviewed.is_needed);
+        if !controller.opt_ins.update(namespace, is_needed) {
             return;
         }
-        // Reconcile the namespace, so that its streams call `ask` again. A quiet stream is rarely reconciled otherwise.
+        // Reconcile the namespace, so that its streams call `keep_reviewing` again. A quiet stream is rarely reconciled otherwise.
         controller.enqueue_namespace(namespace);
     }
 }
 
 /// Watches the namespace's Pods whenever that is permitted. Runs until dropped.
-async fn follow_permission(controller: &Controller, offer: &Offer, namespace: &Arc<str>) {
+async fn follow_permission(controller: &Controller, offer: &Offer, namespace: &str) {
     let mut permission = Permission::Pending;
     loop {
         let next = next_permission(offer, namespace, permission);
-        let next = if permission == Permission::Granted {
-            tracing::info!(target: targets::OPERATOR_OPT_IN, namespace = &**namespace, "the namespace has opted in");
+        permission = if permission == Permission::Granted {
+            tracing::info!(target: targets::OPERATOR_OPT_IN, namespace, "the namespace has opted in");
             let next = select! {
                 next = next => next,
                 never = crash_takeover::watch_opted_in(controller, offer, namespace) => match never {},
             };
-            tracing::info!(target: targets::OPERATOR_OPT_IN, namespace = &**namespace, "the namespace has opted out");
+            tracing::info!(target: targets::OPERATOR_OPT_IN, namespace, "the namespace has opted out");
             next
         } else {
             next.await
         };
-        permission = next;
-        controller
-            .opt_ins
-            .update(namespace, |reviewed| reviewed.permission = next);
+        let remember = |reviewed: &mut Reviewed| reviewed.permission = permission;
+        controller.opt_ins.update(namespace, remember);
         controller.enqueue_namespace(namespace);
     }
 }

@@ -2,7 +2,7 @@
 
 use std::{collections::HashMap, time::Duration};
 
-use super::{controller::Controller, limiter::OVERDUE_PER_SECOND, plan::is_overdue, work_queue::Key};
+use super::{controller::Controller, limiter::OVERDUE_PER_SECOND, work_queue::Key};
 use crate::{lock::random_below, program::observe::state::StreamState};
 
 /// Enqueues the objects whose leaders have become overdue. Runs until dropped.
@@ -17,7 +17,7 @@ pub(super) async fn enqueue_overdue(controller: &Controller) {
         let leases = controller
             .leases
             .locks
-            .state_filter(|lease| is_overdue(lease, now));
+            .state_filter(|lease| lease.lock.is_overdue(now));
         let unshown = leases
             .iter()
             .flat_map(|lease| controller.objects_of(&Key::of(&**lease)))

@@ -63,7 +63,7 @@ const FOREIGN: &str =
 pub(crate) struct Pauses {
     queue: WorkQueue,
     /// The concurrency limit of each namespace that has unfinished steps.
-    permits: Mutex<HashMap<Arc<str>, Weak<Semaphore>>>,
+    permits: Mutex<HashMap<Arc<str>, Arc<Semaphore>>>,
     /// Why the last attempt failed, for each Lease.
     problems: Mutex<HashMap<Key, (Reason, String)>>,
     /// The lock services by namespace and naming scheme. Each runs a watch, so weak references let it end with its last step.
@@ -73,13 +73,9 @@ pub(crate) struct Pauses {
 impl Pauses {
     fn permits(&self, namespace: &Arc<str>) -> Arc<Semaphore> {
         let mut all = lock(&self.permits);
-        all.retain(|_, permits| permits.strong_count() > 0);
-        let known = all.entry(Arc::clone(namespace)).or_default();
-        known.upgrade().unwrap_or_else(|| {
-            let permits = Arc::new(Semaphore::new(CONCURRENCY_PER_NAMESPACE));
-            *known = Arc::downgrade(&permits);
-            permits
-        })
+        all.retain(|_, permits| Arc::strong_count(permits) > 1);
+        let new = || Arc::new(Semaphore::new(CONCURRENCY_PER_NAMESPACE));
+        Arc::clone(all.entry(Arc::clone(namespace)).or_insert_with(new))
     }
 }
 
@@ -90,13 +86,10 @@ enum Step {
     Resume { stream: String, holder: String },
 }
 
-/// Whether the operator may pause and resume in the Lease's namespace. Call this only if the Lease needs a step.
+/// Whether the operator may pause and resume in the Lease's namespace.
 fn permission(controller: &Controller, key: &Key) -> Permission {
-    opt_in::ask(
-        controller,
-        &key.namespace,
-        &controller.context.args.pause_namespace,
-    )
+    let listed = &controller.context.args.pause_namespace;
+    opt_in::permission(controller, &key.namespace, listed)
 }
 
 /// The holder's name, if the stream is paused.
@@ -116,20 +109,16 @@ fn next_step(controller: &Controller, key: &Key) -> Option<Step> {
 /// The step that this Lease needs, if any. If several objects ask for a pause, the first by name gives the reason.
 fn needed_step(controller: &Controller, key: &Key) -> Option<Step> {
     let lease = controller.lease(key);
-    let holder = lease
-        .as_ref()
-        .and_then(|lease| pause_of(lease, controller.context.connection.now()));
+    let lease = lease.as_deref();
+    let holder = lease.and_then(|lease| pause_of(lease, controller.context.connection.now()));
     let mut objects = controller.objects_of(key);
     objects.retain(|object| {
-        object.spec.paused.is_some()
-            && lease
-                .as_ref()
-                .is_none_or(|lease| lease.may_lock(&object.spec.stream_name))
+        object.spec.paused.is_some() && lease.is_none_or(|lease| lease.may_lock(&object.spec.stream_name))
     });
     let Some(object) = objects.iter().min_by_key(|object| &object.metadata.name) else {
         return Some(Step::Resume {
             holder: holder.filter(|holder| is_declared_pause(holder))?.to_owned(),
-            stream: lease.as_ref()?.stream().to_owned(),
+            stream: lease?.stream().to_owned(),
         });
     };
     let stream = &object.spec.stream_name;
@@ -141,10 +130,14 @@ fn needed_step(controller: &Controller, key: &Key) -> Option<Step> {
     })
 }
 
-/// Enqueues the Lease if its stream has to be paused or resumed.
+/// If the Lease's stream has to be paused or resumed, finds out whether that is permitted, and enqueues the Lease.
 pub(crate) fn reconcile(controller: &Controller, lease: &Key) {
-    if next_step(controller, lease).is_some() {
-        controller.pauses.queue.add(lease.clone());
+    if needed_step(controller, lease).is_some() {
+        let listed = &controller.context.args.pause_namespace;
+        opt_in::keep_reviewing(controller, &lease.namespace, listed);
+        if permission(controller, lease) == Permission::Granted {
+            controller.pauses.queue.add(lease.clone());
+        }
     }
 }
 
@@ -152,17 +145,15 @@ pub(crate) fn reconcile(controller: &Controller, lease: &Key) {
 pub(crate) fn run(controller: &Controller) -> impl Future<Output = ()> {
     lock(&controller.pauses.problems).clear();
     // The queue has no limit, because `converge` would occupy a slot during its backoff. The permits limit concurrency instead.
-    controller
-        .pauses
-        .queue
-        .run(usize::MAX, pending(), async move |key| {
-            converge(controller, key, &controller.pauses.permits(&key.namespace)).await;
-            Action::AwaitChange
-        })
+    let queue = &controller.pauses.queue;
+    queue.run(usize::MAX, pending(), async move |key| {
+        converge(controller, key).await
+    })
 }
 
 /// Applies steps, with retries, until the Lease agrees with `spec.paused`.
-async fn converge(controller: &Controller, key: &Key, permits: &Semaphore) {
+async fn converge(controller: &Controller, key: &Key) -> Action {
+    let permits = &controller.pauses.permits(&key.namespace);
     let mut failures = 0;
     let mut last = None;
     while let Some(step) = next_step(controller, key) {
@@ -178,31 +169,26 @@ async fn converge(controller: &Controller, key: &Key, permits: &Semaphore) {
         // Box the large future, so that thousands of streams that wait for a permit do not each reserve memory for it.
         let result = Box::pin(apply_step(controller, key, &step, permits)).await;
         drop(permit);
-        let delay = match result {
-            Ok(Some(why)) => {
-                report(controller, key, Some((Reason::LeaderDoesNotStop, why)));
-                // Retry at once: the claim is withdrawn, so a standby would take the lock if the leader stopped now.
-                Duration::ZERO
-            }
-            Ok(None) => {
-                report(controller, key, None);
-                POLL_INTERVAL
-            }
+        let (problem, delay) = match result {
+            Ok(None) => (None, POLL_INTERVAL),
+            // Retry at once: the claim is withdrawn, so a standby would take the lock if the leader stopped now.
+            Ok(Some(why)) => (Some((Reason::LeaderDoesNotStop, why)), Duration::ZERO),
             Err(error) => {
-                let reason = if matches!(error, LockError::Unknown(_)) {
-                    Reason::Pausing
-                } else {
-                    Reason::RequestRefused
+                let reason = match error {
+                    LockError::Unknown(_) => Reason::Pausing,
+                    _ => Reason::RequestRefused,
                 };
-                report(controller, key, Some((reason, error.to_string())));
                 failures += 1;
-                backoff(POLL_INTERVAL, MAX_BACKOFF, failures)
+                let delay = backoff(POLL_INTERVAL, MAX_BACKOFF, failures);
+                (Some((reason, error.to_string())), delay)
             }
         };
+        report(controller, key, problem);
         let _ = timeout(delay, until_outdated(controller, key, &step)).await;
         last = Some(step);
     }
     report(controller, key, None);
+    Action::AwaitChange
 }
 
 /// Completes when the Lease no longer needs `step`.
@@ -315,12 +301,8 @@ fn service(
         return Ok(service);
     }
     let builder = LeaseLockService::builder(controller.context.config.clone()).namespace(&*key.namespace);
-    let service = Arc::new(
-        builder
-            .naming(&naming)
-            .build()
-            .map_err(|error| LockError::ActionRequired(chain(&error)))?,
-    );
+    let service = builder.naming(&naming).build();
+    let service = Arc::new(service.map_err(|error| LockError::ActionRequired(chain(&error)))?);
     *known = Arc::downgrade(&service);
     Ok(service)
 }
@@ -335,16 +317,13 @@ fn report(controller: &Controller, key: &Key, problem: Option<(Reason, String)>)
     problems.remove(key);
     if let Some((reason, why)) = problem {
         // Do not log failed requests in a namespace that has opted in. A deleted binding or namespace is routine, and the statuses say why.
-        let is_listed = controller
-            .context
-            .args
-            .pause_namespace
+        let listed = &controller.context.args.pause_namespace;
+        let is_listed = listed.iter().any(|name| *name == *key.namespace);
+        let mut others = problems
             .iter()
-            .any(|name| *name == *key.namespace);
+            .filter(|(other, _)| other.namespace == key.namespace);
         if (is_listed || reason == Reason::LeaderDoesNotStop)
-            && !problems
-                .iter()
-                .any(|(other, (same, _))| other.namespace == key.namespace && *same == reason)
+            && others.all(|(_, (other, _))| *other != reason)
         {
             tracing::warn!(
                 target: targets::OPERATOR_RECONCILE, namespace = &*key.namespace, lease = &*key.name, %reason,

@@ -12,6 +12,7 @@ use std::{
 };
 
 use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::{
     cached_object::CachedObject,
@@ -23,7 +24,7 @@ use crate::{
         conditions::{Condition, Reason},
         lease::ObservedLease,
         observation::{Holding, escaped_holder},
-        resource,
+        resource::{self, Expiry, StatusChoices},
         state::StreamState,
     },
 };
@@ -95,38 +96,31 @@ pub(crate) fn plan(object: &CachedObject, lease: Option<&Arc<ObservedLease>>, fa
     let namespace = object.metadata.namespace.clone();
     let mut stream = resource::recorded_in(namespace, &object.spec, shown, !object.is_discovered);
     stream.observe_lease(lease.cloned(), as_of);
-
-    let mut status = resource::status(&stream, object.metadata.generation, facts.policy);
+    let expiry = resource::expiry(&stream, facts.policy);
     // Escape the holders, because kubectl prints them verbatim.
-    let past = status.history.iter_mut().map(|past| &mut past.holder_identity);
-    for holder in past.chain(&mut status.holder_identity) {
-        *holder = escaped_holder(holder);
+    for term in stream.timeline.leader.iter_mut().chain(&mut stream.timeline.past) {
+        term.holder = escaped_holder(&term.holder);
     }
-    if let Some(condition) = facts.crash_takeover {
-        let condition = condition.after(resource::condition(shown, CRASH_TAKEOVER).as_ref());
-        resource::add_condition(&mut status, CRASH_TAKEOVER, &condition);
-    }
-    if let Some(ready) = facts.unmet_pause {
-        let ready = ready.after(resource::condition(shown, READY).as_ref());
-        resource::replace_ready(&mut status, &ready);
-    }
-    // The column EXPIRES shows the `expirationTime`, or else a text such as "within 15s".
-    let fallback = status.expires.take();
-    let column = |status: &ChangeStreamLeaderStatus| {
-        let time = status.expiration_time.as_ref();
-        time.map(|time| format!("{:.0}", time.0))
-            .or_else(|| fallback.clone())
-    };
-    // A status from before the format of commit 8414ff32 lacks `expires`, and gets it here.
-    let is_column_wrong = shown.expires != column(shown);
-    let counts_skips = facts.policy == StatusPolicy::Full && stream.recent_skips(as_of).is_some();
-    let priority = priority(shown, &status, facts.is_over_budget, counts_skips, now)
-        .or(is_column_wrong.then_some(Priority::LateRefresh));
-    if facts.is_over_budget {
-        status.expiration_time = None;
-    }
-    status.expires = column(&status);
 
+    // The column EXPIRES shows the `expirationTime`, or else a text such as "within 15s".
+    let column = |time: Option<&Time>| time.map(|time| format!("{:.0}", time.0)).or(expiry.text.clone());
+    let after_stored = |type_, new: Condition| new.after(resource::condition(shown, type_).as_ref());
+    let time = expiry.time.clone().filter(|_| !facts.is_over_budget);
+    let text = column(time.as_ref());
+    let choices = StatusChoices {
+        generation: object.metadata.generation,
+        policy: facts.policy,
+        expiry: Expiry { time, text },
+        unmet_pause: facts.unmet_pause.map(|new| after_stored(READY, new)),
+        crash_takeover: facts.crash_takeover.map(|new| after_stored(CRASH_TAKEOVER, new)),
+    };
+    let status = resource::status(&stream, choices);
+
+    // A status from before the format of commit 8414ff32 lacks `expires`, and gets it here.
+    let is_column_wrong = shown.expires != column(shown.expiration_time.as_ref());
+    let counts_skips = facts.policy == StatusPolicy::Full && stream.recent_skips(as_of).is_some();
+    let priority = priority(shown, &status, expiry.time.as_ref(), counts_skips, now)
+        .or(is_column_wrong.then_some(Priority::LateRefresh));
     let may_be_outdated = |lease: &Arc<ObservedLease>| {
         resource::version(shown) > Some(lease.version)
             || stream.state(as_of).0 == StreamState::Overdue
@@ -143,16 +137,12 @@ pub(crate) fn plan(object: &CachedObject, lease: Option<&Arc<ObservedLease>>, fa
     }
 }
 
-pub(crate) fn is_overdue(lease: &ObservedLease, now: Timestamp) -> bool {
-    lease.lock.overdue_at().is_some_and(|at| at <= now) && !lease.lock.has_expired(now)
-}
-
-/// Why `wanted` should replace the stored status `before`, or `None` if no write is needed. With `counts_skips`, the message of
-/// the condition `Working` has a count of skipped events, which may change with each renewal.
+/// Why `wanted` should replace the stored status `before`, or `None` if no write is needed. `expiry` is the `expirationTime` that `wanted`
+/// would have without the budget. With `counts_skips`, the message of `Working` has a count of skipped events, which each renewal may change.
 fn priority(
     before: &ChangeStreamLeaderStatus,
     wanted: &ChangeStreamLeaderStatus,
-    is_over_budget: bool,
+    expiry: Option<&Time>,
     counts_skips: bool,
     now: Timestamp,
 ) -> Option<Priority> {
@@ -168,21 +158,23 @@ fn priority(
         work.lag_seconds = shown_lag;
     }
     let mut is_count_off = false;
-    if counts_skips
-        && let Some((why, shown)) = resource::why_mut(&mut unchanged).zip(before.condition(WORKING))
-    {
-        is_count_off = *why != shown.message;
-        why.clone_from(&shown.message);
+    let working = unchanged
+        .conditions
+        .iter_mut()
+        .find(|found| found.type_ == WORKING);
+    if counts_skips && let Some((working, shown)) = working.zip(before.condition(WORKING)) {
+        is_count_off = working.message != shown.message;
+        working.message.clone_from(&shown.message);
     }
     if unchanged != *before {
         return Some(Priority::Change);
     }
     let is_due = refresh_at(before).is_none_or(|due| due <= now);
-    let refresh = match (&before.expiration_time, &wanted.expiration_time) {
-        (None, wanted) => wanted.is_some() && !is_over_budget,
+    let refresh = match (&before.expiration_time, expiry) {
+        (None, _) => wanted.expiration_time.is_some(),
         // Allow one second, because the server records a write only to the second. So a renewal can seem to move the expiry back.
-        (Some(shown), Some(wanted)) => {
-            wanted.0.as_second() + 1 < shown.0.as_second() || (is_due && wanted != shown)
+        (Some(shown), Some(real)) => {
+            real.0.as_second() + 1 < shown.0.as_second() || (is_due && real != shown)
         }
         // Keep an unwanted `expirationTime` until its refresh is due. Otherwise, two operators with different policies would add
         // and remove it in a hot loop.
@@ -213,19 +205,12 @@ pub(crate) fn requeue_after(
     };
     // An expiry causes no watch event. So requeue while the status shows a holder, even if the lock has expired since it was
     // planned.
-    let held = resource::condition(shown, HELD);
-    let is_wiped = held
-        .as_ref()
-        .is_some_and(|held| held.reason == Some(Reason::HolderWiped));
+    let is_wiped = resource::reason(shown, HELD) == Some(Reason::HolderWiped);
     let shows_holder = shown.holder_identity.is_some() || is_wiped;
     let may_act = lease.lock.holding != Holding::Free && (shows_holder || !lease.lock.has_expired(now));
     let shows_its_end = resource::version(shown) == Some(lease.version)
-        && held.is_some_and(|held| held.is_true == Some(false));
-    let expiry = if may_act && !shows_its_end {
-        lease.lock.expiry
-    } else {
-        None
-    };
+        && resource::condition(shown, HELD).is_some_and(|held| held.is_true == Some(false));
+    let expiry = lease.lock.expiry.filter(|_| may_act && !shows_its_end);
     let unblocked = lease.blocked_until.filter(|until| *until > now);
     let next = refresh_at(shown).into_iter().chain(expiry).chain(unblocked).min();
     let until = |at: Timestamp| Duration::try_from(at.duration_since(now)).unwrap_or_default();

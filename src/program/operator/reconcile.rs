@@ -4,80 +4,69 @@
 
 use std::{sync::Arc, time::Duration};
 
-use kube::ResourceExt;
+use kube::{Resource, ResourceExt};
 use tokio::time::Instant;
 
 use super::{
     cached_object::CachedObject,
-    change,
     context::write_params,
     controller::Controller,
     crash_takeover, discovery, pause,
-    plan::{Facts, Priority, is_overdue, plan, requeue_after},
+    plan::{Facts, Plan, Priority, plan, requeue_after},
     work_queue::{Action, Key},
 };
 use crate::{
-    crd::{ChangeStreamLeader, ChangeStreamLeaderStatus, StatusPolicy},
+    crd::{ChangeStreamLeader, StatusPolicy},
     lock::random_below,
-    program::observe::{get_if_exists, lease::ObservedLease, state::StreamState, timeline::Gap},
+    program::{
+        observe::{get_if_exists, lease::ObservedLease, state::StreamState, timeline::Gap},
+        targets,
+    },
     support::mutex::lock,
 };
 
 /// The longest delay before the retry of a late refresh that the limiter has rejected.
 const LATE_REFRESH_RETRY: Duration = Duration::from_secs(1);
 
-/// Makes the status of a `ChangeStreamLeader` show its Lease: plans the status, writes it if the limiter allows, and sends its Events.
+/// Makes the status of a `ChangeStreamLeader` show its Lease: gathers the facts, plans the status, and writes it if the limiter allows.
 pub(super) async fn reconcile(controller: &Controller, object: &CachedObject) -> kube::Result<Action> {
     let context = &controller.context;
-    let key = Key::of(object);
-    let lease_key = object.lease();
-    pause::reconcile(controller, &lease_key);
-    let mut lease = controller.lease(&lease_key);
-    let own_lease = lease
-        .as_ref()
-        .filter(|lease| lease.may_lock(&object.spec.stream_name));
-    let defers_overdue = object.state != Some(StreamState::Overdue)
-        && own_lease.is_some_and(|lease| is_overdue(lease, context.connection.now()))
-        && !lock(&context.limiter).admit_overdue(Instant::now());
-    let policy = if context.args.status_writes_per_second == 0 {
-        // With a write budget of 0, omit `lagSeconds`: it could not be refreshed.
-        StatusPolicy::TransitionsOnly
-    } else {
-        object.spec.status_policy.unwrap_or(context.args.status_policy())
+    pause::reconcile(controller, &object.lease());
+
+    let cached = controller.lease(&object.lease());
+    let defers_overdue = cached.as_ref().is_some_and(|lease| {
+        object.state != Some(StreamState::Overdue)
+            && lease.may_lock(&object.spec.stream_name)
+            && lease.lock.is_overdue(context.connection.now())
+            && !lock(&context.limiter).admit_overdue(Instant::now())
+    });
+    let mut lease = match cached.clone() {
+        None => read_lease(controller, object, None).await?,
+        cached => cached,
     };
+    if let Some(lease) = &lease {
+        crash_takeover::keep_reviewing(controller, lease);
+    }
 
     let plan_for = |lease: Option<&Arc<ObservedLease>>| {
-        let now = context.connection.now();
-        let facts = Facts {
-            now,
-            policy,
-            is_over_budget: lease.is_some_and(|lease| is_over_budget(controller, &key, lease)),
-            crash_takeover: lease.and_then(|lease| crash_takeover::condition(controller, object, lease, now)),
-            unmet_pause: pause::condition(controller, object, lease.map(Arc::as_ref), now),
-            defers_overdue,
-        };
+        let facts = gather_facts(controller, object, lease.map(Arc::as_ref), defers_overdue);
         plan(object, lease, facts)
     };
-    // Confirm with the API server if the cache lacks the Lease or may be stale.
-    let plan = match lease.as_ref().map(|lease| plan_for(Some(lease))) {
-        Some(plan) if !plan.needs_live_read => plan,
-        _ => {
-            lease = read_live_lease(controller, object, &lease_key.name, lease).await?;
-            plan_for(lease.as_ref())
-        }
-    };
+    let mut plan = plan_for(lease.as_ref());
+    // Only the plan tells whether a write would rest on a cache that may be stale. Reading first would cost a request each time.
+    if cached.is_some() && plan.needs_live_read {
+        lease = read_lease(controller, object, cached).await?;
+        plan = plan_for(lease.as_ref());
+    }
+
     if discovery::delete_if_obsolete(object, lease.as_deref(), controller).await? {
         return Ok(Action::AwaitChange);
     }
-
     let shown = match plan.priority {
         Some(priority) if lock(&context.limiter).admit(priority, Instant::now()) => {
-            // Reserve the budget before the write, so that concurrent reconciles do not spend it twice.
-            lock(&context.limiter).record(&key, Some(&plan.status));
-            let written = write_status(controller, object, &plan.status).await;
-            written.inspect_err(|_| controller.update_budget(&key))?;
+            write_status(controller, object, &plan).await?;
             context.metrics.wrote(priority);
-            change::report(context, object, &plan).await;
+            report_changes(controller, object, &plan).await;
             &plan.status
         }
         Some(Priority::LateRefresh) => return Ok(Action::Requeue(random_below(LATE_REFRESH_RETRY))),
@@ -87,57 +76,92 @@ pub(super) async fn reconcile(controller: &Controller, object: &CachedObject) ->
     Ok(delay.map_or(Action::AwaitChange, Action::Requeue))
 }
 
+/// Reads the Lease from the API server. A comparison with `cached` tells how the previous leadership ended.
+async fn read_lease(
+    controller: &Controller,
+    object: &CachedObject,
+    cached: Option<Arc<ObservedLease>>,
+) -> kube::Result<Option<Arc<ObservedLease>>> {
+    let live = get_if_exists(&controller.api::<ObservedLease>(object), &object.lease().name).await?;
+    Ok(live.map(|mut live| match cached {
+        Some(cached) if cached.version == live.version => cached,
+        Some(cached) => {
+            live.lock.follow(&cached.lock, Gap::Unknown);
+            Arc::new(live)
+        }
+        None => Arc::new(live),
+    }))
+}
+
+/// Reads the other inputs of a status from the operator's memory. This changes nothing, and sends no request.
+fn gather_facts(
+    controller: &Controller,
+    object: &CachedObject,
+    lease: Option<&ObservedLease>,
+    defers_overdue: bool,
+) -> Facts {
+    let context = &controller.context;
+    let now = context.connection.now();
+    let policy = match context.args.status_writes_per_second {
+        // With a write budget of 0, omit `lagSeconds`: it could not be refreshed.
+        0 => StatusPolicy::TransitionsOnly,
+        _ => object.spec.status_policy.unwrap_or(context.args.status_policy()),
+    };
+    let is_over_budget = lease.is_some_and(|lease| {
+        let (limiter, key) = (lock(&context.limiter), Key::of(object));
+        let ttl = lease.duration.unwrap_or_default();
+        match lease.foreign {
+            None => limiter.is_over_budget(&key, ttl, Instant::now()),
+            // A foreign Lease that is not cached is not watched, so each refresh would need a read as well.
+            Some(_) if controller.lease(&Key::of(lease)).is_none() => true,
+            Some(_) => !limiter.has_room_for_foreign(&key, ttl, Instant::now()),
+        }
+    });
+    Facts {
+        now,
+        policy,
+        is_over_budget,
+        crash_takeover: lease.and_then(|lease| crash_takeover::condition(controller, object, lease, now)),
+        unmet_pause: pause::condition(controller, object, lease, now),
+        defers_overdue,
+    }
+}
+
+async fn write_status(controller: &Controller, object: &CachedObject, plan: &Plan) -> kube::Result<()> {
+    let (key, objects) = (Key::of(object), controller.api::<ChangeStreamLeader>(object));
+    // Reserve the budget before the write, so that concurrent reconciles do not spend it twice.
+    lock(&controller.context.limiter).record(&key, Some(&plan.status));
+    let write = async {
+        // The request carries the cached resourceVersion, so it fails with a conflict if the object has changed since.
+        let mut object = object.for_writing(&objects).await?;
+        object.status = Some(plan.status.clone());
+        objects.replace_status(&key.name, &write_params(), &object).await
+    };
+    write.await.inspect_err(|_| controller.update_budget(&key))?;
+    Ok(())
+}
+
+/// Reports the changes that a written status shows, in the log and as Kubernetes Events.
+async fn report_changes(controller: &Controller, object: &CachedObject, plan: &Plan) {
+    for change in &plan.events {
+        tracing::info!(
+            target: targets::OPERATOR_CHANGE, stream = object.spec.stream_name,
+            namespace = object.namespace(),
+            lease = plan.status.lease_name,
+            holder = plan.status.holder_identity,
+            token = plan.status.fencing_token,
+            reason = change.reason,
+            "{}",
+            change.text
+        );
+        controller.context.publish(change, &object.object_ref(&())).await;
+    }
+}
+
 /// Enqueues a pending pause or resume, releases the lock of a crashed leader, and creates a missing object or deletes an unused Lease.
 pub(super) async fn reconcile_lease(controller: &Controller, lease: &ObservedLease) -> kube::Result<Action> {
     pause::reconcile(controller, &Key::of(lease));
     // Run discovery even if the release fails, so that the stream still gets its object.
     let released = crash_takeover::reconcile(lease, controller).await;
     released.and(discovery::reconcile(controller, lease).await)
-}
-
-/// Whether the status must omit `expirationTime`, because the operator cannot afford to refresh it.
-fn is_over_budget(controller: &Controller, object: &Key, lease: &ObservedLease) -> bool {
-    let limiter = &controller.context.limiter;
-    let ttl = lease.duration.unwrap_or_default();
-    if lease.foreign.is_none() {
-        return lock(limiter).is_over_budget(object, ttl, Instant::now());
-    }
-    // A foreign Lease that is not cached is not watched, so each refresh would need a read as well.
-    controller.lease(&Key::of(lease)).is_none()
-        || !lock(limiter).has_room_for_foreign(object, ttl, Instant::now())
-}
-
-/// Reads the Lease from the API server. A comparison with `cached` tells how the previous leadership ended.
-async fn read_live_lease(
-    controller: &Controller,
-    object: &CachedObject,
-    name: &str,
-    cached: Option<Arc<ObservedLease>>,
-) -> kube::Result<Option<Arc<ObservedLease>>> {
-    let Some(mut lease) = get_if_exists(&controller.api::<ObservedLease>(object), name).await? else {
-        return Ok(None);
-    };
-    Ok(Some(match cached {
-        Some(cached) if cached.version == lease.version => cached,
-        Some(cached) => {
-            lease.lock.follow(&cached.lock, Gap::Unknown);
-            Arc::new(lease)
-        }
-        None => Arc::new(lease),
-    }))
-}
-
-async fn write_status(
-    controller: &Controller,
-    object: &CachedObject,
-    status: &ChangeStreamLeaderStatus,
-) -> kube::Result<()> {
-    // The request carries the cached resourceVersion, so it fails with a conflict if the object has changed since.
-    let objects = controller.api::<ChangeStreamLeader>(object);
-    let mut object = object.for_writing(&objects).await?;
-    object.status = Some(status.clone());
-    objects
-        .replace_status(&object.name_any(), &write_params(), &object)
-        .await?;
-    Ok(())
 }

@@ -23,28 +23,14 @@ impl SelectedPods {
 
     /// Applies a watch event. Returns whether the names may have changed.
     pub(crate) fn apply(&mut self, event: &Event<ObservedPod>) -> bool {
-        match event {
-            Event::Init => self.listed.clear(),
-            Event::InitApply(pod) => {
-                self.listed.insert(pod.name_any());
-            }
-            Event::InitDone => {
-                self.names = Some(take(&mut self.listed));
-                return true;
-            }
-            Event::Apply(pod) => {
-                return self
-                    .names
-                    .as_mut()
-                    .is_some_and(|names| names.insert(pod.name_any()));
-            }
-            Event::Delete(pod) => {
-                return self
-                    .names
-                    .as_mut()
-                    .is_some_and(|names| names.remove(&pod.name_any()));
-            }
+        match (event, &mut self.names) {
+            (Event::Apply(pod), Some(names)) => return names.insert(pod.name_any()),
+            (Event::Delete(pod), Some(names)) => return names.remove(&pod.name_any()),
+            (Event::Init, _) => self.listed.clear(),
+            (Event::InitApply(pod), _) => self.listed.extend([pod.name_any()]),
+            (Event::InitDone, names) => *names = Some(take(&mut self.listed)),
+            (_, None) => {}
         }
-        false
+        matches!(event, Event::InitDone)
     }
 }

@@ -16,7 +16,6 @@ use crate::{
             cached_object::CachedObject,
             controller::Controller,
             opt_in::{self, Permission, REVIEWS_FAIL},
-            work_queue::Key,
         },
     },
     support::mutex::lock,
@@ -59,36 +58,26 @@ fn obstacle(
     if let Some(why) = lease.and_then(|lease| refusal(controller, lease)) {
         return Some((Reason::RequestRefused, why.to_owned()));
     }
-    if needed_step(controller, key).is_some()
-        && let Some(missing) = missing_permission(controller, object, key)
-    {
-        return Some(missing);
-    }
-    match lock(&controller.pauses.problems).get(key) {
-        Some((reason, why)) => Some((*reason, format!("The operator keeps trying: {why}"))),
-        None if is_wanted && holder.is_none() => Some((
-            Reason::Pausing,
-            "The operator is pausing the stream. Work may still run.".to_owned(),
-        )),
-        None => None,
-    }
-}
-
-/// Why the operator may not take the step that this object's Lease needs, if it may not.
-fn missing_permission(controller: &Controller, object: &CachedObject, key: &Key) -> Option<(Reason, String)> {
     // Keep a stored denial until the first access review ends, so that a restart of the operator does not change the status.
     let was_denied = reason(&object.status, READY) == Some(Reason::PauseNotEnabled);
-    Some(match permission(controller, key) {
-        Permission::Granted => return None,
-        Permission::Unknown => (Reason::RequestRefused, REVIEWS_FAIL.to_owned()),
-        Permission::Pending if !was_denied => (
-            Reason::Pausing,
-            "The operator is checking its permissions.".to_owned(),
-        ),
-        Permission::Pending | Permission::Denied => {
+    let (reason, why) = match needed_step(controller, key).map(|_| permission(controller, key)) {
+        Some(Permission::Unknown) => (Reason::RequestRefused, REVIEWS_FAIL),
+        Some(Permission::Pending) if !was_denied => {
+            (Reason::Pausing, "The operator is checking its permissions.")
+        }
+        Some(Permission::Pending | Permission::Denied) => {
             let advice = opt_in::how_to_enable(controller, &key.namespace, "operator.pause.namespaces");
             let text = format!("The operator neither starts nor ends pauses in this namespace. {advice}");
-            (Reason::PauseNotEnabled, text)
+            return Some((Reason::PauseNotEnabled, text));
         }
-    })
+        _ if let Some((reason, why)) = lock(&controller.pauses.problems).get(key) => {
+            return Some((*reason, format!("The operator keeps trying: {why}")));
+        }
+        _ if is_wanted && holder.is_none() => (
+            Reason::Pausing,
+            "The operator is pausing the stream. Work may still run.",
+        ),
+        _ => return None,
+    };
+    Some((reason, why.to_owned()))
 }
