@@ -70,7 +70,11 @@ impl LeaderElectionCoordinator {
     /// register, so do that before you serve probes. This is false until the answer, for at most 15 s. After a denial or a 401, it is false until you
     /// fix what the log names. So a rolling update stops before it has replaced the Pods that can lead. A later denial or outage changes nothing.
     pub fn is_ready(&self) -> bool {
-        self.health().why_unready().is_none()
+        self.why_unready().is_none()
+    }
+
+    pub(crate) fn why_unready(&self) -> Option<String> {
+        self.health().why_unready()
     }
 
     /// Makes [`is_alive`](Self::is_alive) false for good, because the controller of an election has failed.

@@ -1,4 +1,4 @@
-//! The settings and the state that all controllers share. There is one controller for each `--namespace`, or one for the cluster.
+//! The settings and the state that all controllers share.
 
 use std::sync::{Arc, Mutex};
 

@@ -1,7 +1,6 @@
 //! The controller: the watches that fill the caches, and the work queues that call the reconcilers.
 //!
-//! Every replica runs [`Controller::watch`], so that a standby takes over with warm caches. Only the elected replica runs
-//! [`Controller::run`].
+//! Every replica runs the watches, so that a standby takes over with warm caches. Only the elected replica calls [`Controllers::run`].
 
 use std::{
     collections::BTreeSet,
@@ -10,10 +9,7 @@ use std::{
     time::Duration,
 };
 
-use futures_util::{
-    StreamExt,
-    future::{BoxFuture, Shared},
-};
+use futures_util::{StreamExt, future::join_all};
 use k8s_openapi::NamespaceResourceScope;
 use kube::{
     Api, Resource, ResourceExt,
@@ -25,7 +21,8 @@ use kube::{
         watcher::{Config, Event},
     },
 };
-use tokio::sync::watch::Sender;
+use tokio::{sync::watch::Sender, task::JoinSet};
+use tokio_util::sync::CancellationToken;
 
 use super::{
     cached_object::CachedObject,
@@ -52,7 +49,7 @@ use crate::{
         },
         targets,
     },
-    support::mutex::lock,
+    support::{last_logged::LastLogged, mutex::lock},
 };
 
 /// Pages are small because a whole page is in memory while it is parsed, and one object may have hundreds of kilobytes.
@@ -62,8 +59,48 @@ const CONCURRENCY: usize = 100;
 /// How long a graceful shutdown waits for the running reconciles.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Completes when the controller should shut down gracefully.
-pub(crate) type StopSignal = Shared<BoxFuture<'static, ()>>;
+/// The operator's controllers: one for each `--namespace`, or one for the cluster.
+pub(crate) struct Controllers {
+    pub(crate) context: Arc<Context>,
+    pub(crate) all: Vec<Arc<Controller>>,
+}
+
+impl Controllers {
+    /// Spawns the watches into `tasks`.
+    pub(crate) fn start(context: Context, tasks: &mut JoinSet<()>) -> Self {
+        let context = Arc::new(context);
+        // Remove duplicates, because a namespace that is given twice would have each of its metrics twice.
+        let namespaces: BTreeSet<_> = match context.args.namespace.as_slice() {
+            [] => [None].into(),
+            some => some.iter().cloned().map(Some).collect(),
+        };
+        let start = |namespace| Controller::start(Arc::clone(&context), namespace, tasks);
+        let all = namespaces.into_iter().map(start).collect();
+        Self { context, all }
+    }
+
+    /// Reconciles until `stop` completes, and then waits up to [`DRAIN_TIMEOUT`] for the running reconciles.
+    pub(crate) async fn run(&self, stop: impl Future<Output = ()>) {
+        let stopping = CancellationToken::new();
+        let running = join_all(self.all.iter().map(|controller| controller.run(&stopping)));
+        let drain_timeout = async {
+            stop.await;
+            stopping.cancel();
+            tokio::time::sleep(DRAIN_TIMEOUT).await;
+        };
+        tokio::select! {
+            _ = running => {}
+            () = drain_timeout => tracing::warn!(target: targets::OPERATOR_RECONCILE, "stopping without waiting any longer for the API server"),
+        }
+    }
+
+    /// Whether this replica writes the statuses.
+    pub(crate) fn are_writing(&self) -> bool {
+        self.all
+            .iter()
+            .any(|controller| controller.object_queue.is_running())
+    }
+}
 
 /// Watches and reconciles the Leases and objects of one namespace, or of the whole cluster.
 pub(crate) struct Controller {
@@ -77,6 +114,8 @@ pub(crate) struct Controller {
     pub(crate) pauses: Pauses,
     pub(crate) takeovers: Takeovers,
     pub(crate) opt_ins: OptIns,
+    /// When a failed reconcile was last logged.
+    pub(crate) error_logged: Mutex<LastLogged>,
     /// An index of `(Lease, object)` pairs. It omits objects that are named after their Lease, which are found by name.
     by_lease: Mutex<BTreeSet<(Key, Key)>>,
     /// Whether the caches of `(Leases, objects)` have their initial list. Before kube 5.3,
@@ -84,17 +123,15 @@ pub(crate) struct Controller {
     synced: Sender<(bool, bool)>,
 }
 
-/// The write halves of the caches, for [`Controller::watch`].
-pub(crate) type StoreWriters = (Writer<ObservedLease>, Writer<CachedObject>);
-
 impl Controller {
-    pub(crate) fn new(context: Arc<Context>, namespace: Option<String>) -> (Self, StoreWriters) {
+    fn start(context: Arc<Context>, namespace: Option<String>, tasks: &mut JoinSet<()>) -> Arc<Self> {
         let (leases, leases_writer) = LeaseCache::new();
         let (objects, objects_writer) = store();
-        let controller = Self {
+        let controller = Arc::new(Self {
             pauses: Pauses::default(),
             takeovers: Takeovers::default(),
             opt_ins: OptIns::default(),
+            error_logged: Mutex::default(),
             context,
             namespace,
             leases,
@@ -103,58 +140,50 @@ impl Controller {
             synced: Sender::default(),
             lease_queue: WorkQueue::default(),
             object_queue: WorkQueue::default(),
-        };
-        (controller, (leases_writer, objects_writer))
+        });
+        tasks.spawn(Arc::clone(&controller).watch_leases(leases_writer));
+        tasks.spawn(Arc::clone(&controller).watch_objects(objects_writer));
+        controller
     }
 
-    /// Runs the work queues until `stop` completes, and then waits up to [`DRAIN_TIMEOUT`] for the running reconciles.
-    pub(crate) async fn run(&self, stop: StopSignal) {
+    /// Runs the work queues until `stop` is cancelled, and the running reconciles have finished.
+    async fn run(&self, stop: &CancellationToken) {
         // Before the caches have synced, an existing Lease would look deleted.
+        let mut synced = self.synced.subscribe();
         tokio::select! {
-            () = self.synced() => {}
-            () = stop.clone() => return,
+            _ = synced.wait_for(|synced| *synced == (true, true)) => {}
+            () = stop.cancelled() => return,
         }
-        let statuses = self.object_queue.run(
-            CONCURRENCY,
-            stop.clone(),
-            with_error_policy(self, &self.objects, reconcile),
-        );
-        let leases = with_error_policy(self, &self.leases.locks, reconcile_lease);
-        let leases = self.lease_queue.run(CONCURRENCY, stop.clone(), leases);
+        let statuses = self.object_queue.run(CONCURRENCY, stop.cancelled(), |key| {
+            with_error_policy(self, &self.objects, key, |object| reconcile(self, object))
+        });
+        let leases = self.lease_queue.run(CONCURRENCY, stop.cancelled(), |key| {
+            with_error_policy(self, &self.leases.locks, key, |lease| {
+                reconcile_lease(self, lease)
+            })
+        });
         let pauses = pause::run(self);
         let pods = crash_takeover::watch_listed(self);
         let opt_ins = opt_in::run(self);
         self.enqueue_all();
-        let drain_timeout = async {
-            stop.await;
-            tokio::time::sleep(DRAIN_TIMEOUT).await;
-        };
         tokio::select! {
             _ = async { tokio::join!(statuses, leases) } => {}
             () = pods => {}
             () = opt_ins => {}
             () = pauses => {}
             () = overdue::enqueue_overdue(self) => {}
-            () = drain_timeout => tracing::warn!(target: targets::OPERATOR_RECONCILE, "stopping without waiting any longer for the API server"),
         }
     }
 
-    /// Runs both watches until dropped.
-    pub(crate) async fn watch(&self, (leases, objects): StoreWriters) {
-        tokio::join!(self.watch_leases(leases), self.watch_objects(objects));
-    }
-
-    async fn watch_leases(&self, writer: Writer<ObservedLease>) {
+    async fn watch_leases(self: Arc<Self>, writer: Writer<ObservedLease>) {
         let config = Config::default().page_size(PAGE_SIZE);
         let config = if self.context.args.all_leases {
             config.fields(ELECTION_FIELDS).labels(ELECTION_LABELS)
         } else {
             config.labels(LOCK_AND_NOTE_SELECTOR)
         };
-        let mut events = pin!(
-            self.leases
-                .watch(writer, self.watched_api(), config, Recovery::Resume)
-        );
+        let api = self.watched_api();
+        let mut events = pin!(self.leases.watch(writer, api, config, Recovery::Resume));
         while let Some(event) = events.next().await {
             let (lease, has_changed) = match event {
                 Ok(LeaseEvent::Renewed(lease)) => (lease, false),
@@ -184,13 +213,9 @@ impl Controller {
         }
     }
 
-    async fn watch_objects(&self, mut store: Writer<CachedObject>) {
-        let mut events = pin!(watch(
-            self.watched_api(),
-            Config::default().page_size(PAGE_SIZE),
-            Recovery::Resume,
-            self.objects.clone()
-        ));
+    async fn watch_objects(self: Arc<Self>, mut store: Writer<CachedObject>) {
+        let (api, config) = (self.watched_api(), Config::default().page_size(PAGE_SIZE));
+        let mut events = pin!(watch(api, config, Recovery::Resume, self.objects.clone()));
         while let Some(event) = events.next().await {
             let Ok(event) = event else { continue };
             let replaced = match &event {
@@ -202,15 +227,13 @@ impl Controller {
             for object in &replaced {
                 self.update_index_and_budget(object);
             }
+            let is_new_or_adopted = |object: &CachedObject| {
+                replaced
+                    .iter()
+                    .all(|old| old.is_discovered != object.is_discovered)
+            };
             match &event {
-                // An ordinary update: the object was neither created nor adopted.
-                Event::Apply(object)
-                    if replaced
-                        .iter()
-                        .any(|earlier| earlier.is_discovered == object.is_discovered) =>
-                {
-                    self.object_queue.add(Key::of(object));
-                }
+                Event::Apply(object) if !is_new_or_adopted(object) => self.object_queue.add(Key::of(object)),
                 Event::Apply(object) | Event::Delete(object) => {
                     self.update_index_and_budget(object);
                     self.enqueue_related(object);
@@ -231,12 +254,8 @@ impl Controller {
         let lease = object.lease();
         self.enqueue_objects_of(&lease);
         let unsuffixed = key.name.strip_suffix(SUFFIX).map(|name| key.sibling(name));
-        self.lease_queue.add(lease.clone());
-        if key != lease {
-            self.lease_queue.add(key);
-        }
-        if let Some(unsuffixed) = unsuffixed {
-            self.lease_queue.add(unsuffixed);
+        for lease in [lease, key].into_iter().chain(unsuffixed) {
+            self.lease_queue.add(lease);
         }
     }
 
@@ -247,7 +266,7 @@ impl Controller {
     }
 
     /// Enqueues every object and Lease. Objects whose status shows an outdated leader go first.
-    pub(crate) fn enqueue_all(&self) {
+    fn enqueue_all(&self) {
         for object in self.objects.state() {
             self.update_index_and_budget(&object);
             let key = Key::of(&*object);
@@ -277,23 +296,8 @@ impl Controller {
         }
     }
 
-    /// Waits until both caches have their initial list. Cancellation safe.
-    pub(crate) async fn synced(&self) {
-        // `wait_for` fails only if the sender is dropped, and `self` owns the sender.
-        let _ = self
-            .synced
-            .subscribe()
-            .wait_for(|synced| *synced == (true, true))
-            .await;
-    }
-
     pub(crate) fn has_synced(&self) -> bool {
         *self.synced.borrow() == (true, true)
-    }
-
-    /// Whether this replica writes the statuses.
-    pub(crate) fn is_writing(&self) -> bool {
-        self.object_queue.is_running()
     }
 
     pub(crate) fn lease(&self, key: &Key) -> Option<Arc<ObservedLease>> {
@@ -343,14 +347,12 @@ impl Controller {
     }
 
     /// The API for objects of type `K` in the namespace of `object`.
-    pub(crate) fn api<K>(&self, object: &impl ResourceExt) -> Api<K>
-    where
-        K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>,
-    {
-        Api::namespaced(
-            self.context.client.clone(),
-            &object.namespace().unwrap_or_default(),
-        )
+    pub(crate) fn api<K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>>(
+        &self,
+        object: &impl ResourceExt,
+    ) -> Api<K> {
+        let namespace = object.namespace().unwrap_or_default();
+        Api::namespaced(self.context.client.clone(), &namespace)
     }
 
     /// The API for the watched namespace, or for the whole cluster.

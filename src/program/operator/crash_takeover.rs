@@ -215,7 +215,8 @@ pub(crate) async fn reconcile(lease: &ObservedLease, controller: &Controller) ->
     }
     let (type_, reason, verb) = match crash {
         Some(reason) => {
-            context.metrics.released_after_crash(&namespace, reason);
+            let labels = [("namespace", namespace.clone()), ("reason", reason.to_owned())];
+            context.metrics.crash_releases.get_or_create(&labels).inc();
             (Warning, "LeaderCrashed", "crashed")
         }
         None => (Normal, "LeaderStopped", "stopped"),

@@ -20,7 +20,8 @@ use super::{
     Args,
     controller::Controller,
     crash_takeover,
-    requests::Requests,
+    metrics::Metrics,
+    requests::{Need, Requests},
     work_queue::{Action, Key, WorkQueue},
 };
 use crate::{
@@ -65,19 +66,14 @@ pub(crate) struct Offer {
 }
 
 impl Offer {
-    pub(crate) fn new(args: &Args, requests: &Requests, connection: &Arc<Connection>) -> Option<Self> {
-        let requests = Arc::new(requests.expecting_refusals());
+    pub(crate) fn new(args: &Args, metrics: &Metrics, connection: &Arc<Connection>) -> Option<Self> {
+        let (client, requests) = Requests::client(connection, &metrics.api_requests, Need::Revocable);
         Some(Self {
             role: args.opt_in_role.clone()?,
             account: args.opt_in_service_account.clone()?,
-            client: requests.client(connection),
+            client,
             requests,
         })
-    }
-
-    /// Excludes the system namespaces and the operator's own, where the Role for its election already grants one of the [`RULES`].
-    fn includes(&self, namespace: &str) -> bool {
-        !SYSTEM_NAMESPACES.contains(&namespace) && self.account.split(':').next() != Some(namespace)
     }
 
     /// Whether the operator has all [`RULES`] in the namespace.
@@ -134,9 +130,12 @@ impl OptIns {
     }
 }
 
+/// The offer to this namespace. It excludes the system namespaces and the operator's own, where the Role for its election already grants
+/// one of the [`RULES`].
 fn offer<'a>(controller: &'a Controller, namespace: &str) -> Option<&'a Offer> {
-    let offer = controller.context.offer.as_ref();
-    offer.filter(|offer| offer.includes(namespace))
+    let offer = controller.context.offer.as_ref()?;
+    let is_own = offer.account.split(':').next() == Some(namespace);
+    (!is_own && !SYSTEM_NAMESPACES.contains(&namespace)).then_some(offer)
 }
 
 /// Whether a feature is enabled in a namespace. Unless the feature's list names the namespace, this is the result of the last review.
@@ -187,7 +186,7 @@ pub(crate) fn run(controller: &Controller) -> impl Future<Output = ()> {
     let opt_ins = &controller.opt_ins;
     // Forget earlier results, because permissions may have changed while another replica was elected.
     lock(&opt_ins.namespaces).clear();
-    opt_ins.queue.run(usize::MAX, pending(), async move |key| {
+    opt_ins.queue.run(usize::MAX, pending(), move |key| async move {
         let namespace = &key.namespace;
         if let Some(offer) = offer(controller, namespace) {
             select! {

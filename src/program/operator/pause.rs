@@ -146,14 +146,12 @@ pub(crate) fn run(controller: &Controller) -> impl Future<Output = ()> {
     lock(&controller.pauses.problems).clear();
     // The queue has no limit, because `converge` would occupy a slot during its backoff. The permits limit concurrency instead.
     let queue = &controller.pauses.queue;
-    queue.run(usize::MAX, pending(), async move |key| {
-        converge(controller, key).await
-    })
+    queue.run(usize::MAX, pending(), |key| converge(controller, key))
 }
 
 /// Applies steps, with retries, until the Lease agrees with `spec.paused`.
-async fn converge(controller: &Controller, key: &Key) -> Action {
-    let permits = &controller.pauses.permits(&key.namespace);
+async fn converge(controller: &Controller, key: Key) -> Action {
+    let (key, permits) = (&key, &controller.pauses.permits(&key.namespace));
     let mut failures = 0;
     let mut last = None;
     while let Some(step) = next_step(controller, key) {

@@ -29,8 +29,8 @@ use crate::{
 const LATE_REFRESH_RETRY: Duration = Duration::from_secs(1);
 
 /// Makes the status of a `ChangeStreamLeader` show its Lease: gathers the facts, plans the status, and writes it if the limiter allows.
-pub(super) async fn reconcile(controller: &Controller, object: &CachedObject) -> kube::Result<Action> {
-    let context = &controller.context;
+pub(super) async fn reconcile(controller: &Controller, object: Arc<CachedObject>) -> kube::Result<Action> {
+    let (context, object) = (&controller.context, &*object);
     pause::reconcile(controller, &object.lease());
 
     let cached = controller.lease(&object.lease());
@@ -65,7 +65,6 @@ pub(super) async fn reconcile(controller: &Controller, object: &CachedObject) ->
     let shown = match plan.priority {
         Some(priority) if lock(&context.limiter).admit(priority, Instant::now()) => {
             write_status(controller, object, &plan).await?;
-            context.metrics.wrote(priority);
             report_changes(controller, object, &plan).await;
             &plan.status
         }
@@ -138,6 +137,12 @@ async fn write_status(controller: &Controller, object: &CachedObject, plan: &Pla
         objects.replace_status(&key.name, &write_params(), &object).await
     };
     write.await.inspect_err(|_| controller.update_budget(&key))?;
+    let reason = match plan.priority {
+        Some(Priority::Change) => "change",
+        _ => "refresh",
+    };
+    let writes = &controller.context.metrics.status_writes;
+    writes.get_or_create(&[("reason", reason.to_owned())]).inc();
     Ok(())
 }
 
@@ -159,9 +164,12 @@ async fn report_changes(controller: &Controller, object: &CachedObject, plan: &P
 }
 
 /// Enqueues a pending pause or resume, releases the lock of a crashed leader, and creates a missing object or deletes an unused Lease.
-pub(super) async fn reconcile_lease(controller: &Controller, lease: &ObservedLease) -> kube::Result<Action> {
-    pause::reconcile(controller, &Key::of(lease));
+pub(super) async fn reconcile_lease(
+    controller: &Controller,
+    lease: Arc<ObservedLease>,
+) -> kube::Result<Action> {
+    pause::reconcile(controller, &Key::of(&*lease));
     // Run discovery even if the release fails, so that the stream still gets its object.
-    let released = crash_takeover::reconcile(lease, controller).await;
-    released.and(discovery::reconcile(controller, lease).await)
+    let released = crash_takeover::reconcile(&lease, controller).await;
+    released.and(discovery::reconcile(controller, &lease).await)
 }

@@ -11,10 +11,10 @@ use std::{
 use http::{Method, Request, Response};
 use http_body_util::BodyExt;
 use kube::{Client, client::Body, core::Status};
-use prometheus_client::metrics::{counter::Counter, family::Family};
 use tokio::time::Instant;
 use tower::BoxError;
 
+use super::metrics::Counters;
 use crate::{
     cluster::advice_for,
     lease::{is_admission_error, is_terminating},
@@ -36,17 +36,15 @@ const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(600);
 /// How many bytes of the API server's message are logged. It may quote a whole field.
 const MESSAGE_MAX: usize = 1024;
 
+const NO_CRD: &str = "the CustomResourceDefinition changestreamleaders.leasewarden.dev is not installed. Install it with \
+                      `leasewarden crd | kubectl apply --server-side -f -`";
+
 /// Why requests of one kind fail.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Problem {
     /// The API server refuses the requests until an administrator changes a permission or a setting.
     #[error("{0}")]
     Refused(String),
-    #[error(
-        "the CustomResourceDefinition changestreamleaders.leasewarden.dev is not installed. Install it with \
-         `leasewarden crd | kubectl apply --server-side -f -`"
-    )]
-    NoCrd,
     #[error("{0}")]
     Transient(String),
 }
@@ -61,15 +59,23 @@ pub(crate) struct RequestKind {
     pub(crate) namespace: Option<String>,
 }
 
-/// Marks the requests of [`Requests::optional_client`].
-#[derive(Clone)]
-struct Optional;
+/// How much the operator depends on the requests of a client.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Need {
+    /// Failures affect alerts and readiness.
+    #[default]
+    Required,
+    /// A namespace may take back the permission at any time, so its refusal is not logged.
+    Revocable,
+    /// The operator can do without the requests, so their failures are not tracked.
+    Optional,
+}
 
-/// The request counters and the current failures, shared by the operator's clients.
+/// The current failures of one client.
 #[derive(Debug, Default)]
 pub(crate) struct Requests {
-    pub(crate) sent: Family<[(&'static str, String); 3], Counter>,
-    expects_refusals: bool,
+    sent: Counters<3>,
+    need: Need,
     failing: Mutex<BTreeMap<RequestKind, Failure>>,
     /// When a denial of a single object was last logged. The key is the kind of request, and the quota, policy or field that
     /// denied it.
@@ -93,28 +99,20 @@ impl Failure {
 }
 
 impl Requests {
-    /// For requests whose permission a namespace may take back at any time. The result shares the counters, but has its own failures,
-    /// and does not log a refusal in a namespace.
-    pub(crate) fn expecting_refusals(&self) -> Self {
-        Self {
-            sent: self.sent.clone(),
-            expects_refusals: true,
+    /// A client that counts its requests in `sent`, and the record of its failures.
+    pub(crate) fn client(
+        connection: &Arc<Connection>,
+        sent: &Counters<3>,
+        need: Need,
+    ) -> (Client, Arc<Self>) {
+        let requests = Arc::new(Self {
+            sent: sent.clone(),
+            need,
             ..Self::default()
-        }
-    }
-
-    pub(crate) fn client(self: &Arc<Self>, connection: &Arc<Connection>) -> Client {
-        let requests = Arc::clone(self);
-        connection.client(move |connection, request| Arc::clone(&requests).send(connection, request))
-    }
-
-    /// Like [`Self::client`], but failed requests never appear in [`Self::failing`].
-    pub(crate) fn optional_client(self: &Arc<Self>, connection: &Arc<Connection>) -> Client {
-        let requests = Arc::clone(self);
-        connection.client(move |connection, mut request| {
-            request.extensions_mut().insert(Optional);
-            Arc::clone(&requests).send(connection, request)
-        })
+        });
+        let own = Arc::clone(&requests);
+        let client = connection.client(move |connection, request| Arc::clone(&own).send(connection, request));
+        (client, requests)
     }
 
     /// Which kinds of requests fail. This leaves out Events and adoptions, because no status depends on them.
@@ -129,18 +127,17 @@ impl Requests {
 
     /// Why the API server refuses requests for one of these resources, if it does.
     pub(crate) fn refusal(&self, namespace: &str, resources: &[&str]) -> Option<String> {
-        lock(&self.failing)
-            .iter()
-            .find_map(|(kind, failure)| match &failure.problem {
-                Problem::Refused(text)
-                    if kind.namespace.as_deref() == Some(namespace)
-                        && resources.contains(&kind.resource.as_str())
-                        && failure.is_current() =>
-                {
-                    Some(text.clone())
-                }
-                _ => None,
-            })
+        let failing = lock(&self.failing);
+        let own = failing.iter().filter(|(kind, _)| {
+            kind.namespace.as_deref() == Some(namespace) && resources.contains(&kind.resource.as_str())
+        });
+        let mut current = own
+            .map(|(_, failure)| failure)
+            .filter(|failure| failure.is_current());
+        current.find_map(|failure| match &failure.problem {
+            Problem::Refused(text) => Some(text.clone()),
+            Problem::Transient(_) => None,
+        })
     }
 
     async fn send(
@@ -149,21 +146,16 @@ impl Requests {
         request: Request<Body>,
     ) -> Result<Response<Body>, BoxError> {
         let kind = RequestKind::of(&request);
-        let is_needed = request.extensions().get::<Optional>().is_none();
-        let report = |problem| {
-            if is_needed {
-                self.report(&kind, problem);
-            }
-        };
+        let is_tracked = self.need != Need::Optional;
         let began = Instant::now();
         let reply = connection.send(request).await.inspect_err(|error| {
             self.count(&kind, began, "error".to_owned());
             let problem = Problem::Transient(format!("cannot {kind}: {}", chain(&**error)));
-            report(Some(problem));
+            self.report(&kind, is_tracked.then_some(problem));
         })?;
         self.count(&kind, began, reply.status().as_u16().to_string());
         if reply.status().is_success() {
-            report(None);
+            self.report(&kind, None);
             return Ok(reply);
         }
         let (head, body) = reply.into_parts();
@@ -171,7 +163,7 @@ impl Requests {
         let mut status: Status = serde_json::from_slice(&body).unwrap_or_default();
         status.code = head.status.as_u16();
         status.message = printable(&shorten(&status.message, MESSAGE_MAX));
-        let problem = if is_needed { problem(&kind, &status) } else { None };
+        let problem = problem(&kind, &status).filter(|_| is_tracked);
         if problem.is_none() && self.is_new_denial(&kind, &status) {
             let Status { code, message, .. } = &status;
             tracing::warn!(
@@ -179,7 +171,7 @@ impl Requests {
                 "the API server refuses to {kind} ({code}), maybe for more objects too: {message}"
             );
         }
-        report(problem);
+        self.report(&kind, problem);
         Ok(Response::from_parts(head, Body::from(body)))
     }
 
@@ -233,7 +225,7 @@ impl Requests {
         } else {
             LOG_AGAIN
         };
-        let is_expected = is_refusal && self.expects_refusals && kind.namespace.is_some();
+        let is_expected = is_refusal && self.need == Need::Revocable && kind.namespace.is_some();
         if !is_expected && last_logged.is_due(problem.clone(), every) {
             tracing::warn!(target: targets::OPERATOR_REQUESTS, "{problem}");
         }
@@ -260,7 +252,7 @@ fn problem(kind: &RequestKind, status: &Status) -> Option<Problem> {
         400 if kind.verb == "list" => Some(Problem::Refused(format!(
             "invalid request (400): {kind}: {message}"
         ))),
-        404 if ["list", "watch"].contains(&kind.verb) => Some(Problem::NoCrd),
+        404 if ["list", "watch"].contains(&kind.verb) => Some(Problem::Transient(NO_CRD.to_owned())),
         401 | 429 | 500.. => Some(Problem::Transient(format!(
             "cannot {kind}: the API server answered {}: {message}{}",
             status.code,
@@ -282,36 +274,29 @@ fn cause(status: &Status) -> &str {
 impl RequestKind {
     /// Reads the path, such as `/apis/GROUP/VERSION/namespaces/NAMESPACE/RESOURCE/NAME/SUBRESOURCE`.
     fn of<B>(request: &Request<B>) -> Self {
-        let mut parts = request.uri().path().split('/').skip(1).peekable();
-        // Pods are below `/api/v1`, and have no group.
-        let group = match parts.next() {
-            Some("apis") => format!(".{}", parts.next().unwrap_or_default()),
-            _ => String::new(),
+        let parts: Vec<_> = request.uri().path().split('/').skip(1).collect();
+        let (group, rest) = match &parts[..] {
+            ["apis", group, _version, rest @ ..] => (format!(".{group}"), rest),
+            // Pods are below `/api/v1`, and have no group.
+            other => (String::new(), other.get(2..).unwrap_or_default()),
         };
-        parts.next();
-        let namespace = parts
-            .next_if_eq(&"namespaces")
-            .and_then(|_| parts.next())
-            .map(str::to_owned);
-        let resource = parts.next().unwrap_or_default();
-        let name = parts.next();
-        let subresource = parts.next();
-        let is_watch = request
-            .uri()
-            .query()
-            .is_some_and(|query| query.contains("watch="));
+        let (namespace, rest) = match rest {
+            ["namespaces", namespace, rest @ ..] => (Some((*namespace).to_owned()), rest),
+            rest => (None, rest),
+        };
+        let resource = match rest {
+            [resource, _name, subresource, ..] => format!("{resource}/{subresource}{group}"),
+            _ => format!("{}{group}", rest.first().unwrap_or(&"")),
+        };
+        let query = request.uri().query().unwrap_or_default();
         let verb = match *request.method() {
-            Method::GET if is_watch => "watch",
-            Method::GET if name.is_none() => "list",
+            Method::GET if query.contains("watch=") => "watch",
+            Method::GET if rest.len() < 2 => "list",
             Method::GET => "get",
             Method::POST => "create",
             Method::PUT => "update",
             Method::PATCH => "patch",
             _ => "delete",
-        };
-        let resource = match subresource {
-            Some(subresource) => format!("{resource}/{subresource}{group}"),
-            None => format!("{resource}{group}"),
         };
         Self {
             verb,

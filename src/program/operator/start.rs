@@ -1,27 +1,25 @@
 //! Starts and stops the operator.
 
 use std::{
-    collections::BTreeSet,
     future::ready,
     sync::{Arc, Mutex},
 };
 
-use futures_util::{FutureExt, future::join_all};
 use kube::Resource;
+use prometheus_client::registry::Registry;
 use tokio::task::JoinSet;
 
 use super::{
     Args,
-    collector::StreamMetrics,
     context::{Context, FIELD_MANAGER},
-    controller::{Controller, StopSignal},
-    election::{Candidate, elect},
+    controller::{Controller, Controllers},
+    election::Candidate,
     events::Events,
     limiter::Limiter,
     metrics::Metrics,
     opt_in::Offer,
     pod_lists::PodLists,
-    requests::Requests,
+    requests::{Need, Requests},
 };
 use crate::program::{
     http,
@@ -48,61 +46,43 @@ async fn operate(args: Args) -> anyhow::Result<()> {
     // Outside a Pod, the log and the Events still need a name.
     let name = std::env::var("POD_NAME").ok().filter(|name| !name.is_empty());
     let name = name.unwrap_or_else(|| FIELD_MANAGER.to_owned());
-    let requests = Arc::<Requests>::default();
+    let mut registry = Registry::with_prefix("leasewarden");
+    let metrics = Metrics::new(&mut registry);
     let connection = Connection::new(config.clone())?;
-    let client = requests.client(&connection);
-    let context = Arc::new(Context {
+    let (client, requests) = Requests::client(&connection, &metrics.api_requests, Need::Required);
+    let context = Context {
         events: args.events.then(|| Events::new(client.clone(), &name)),
         client,
-        optional_client: requests.optional_client(&connection),
-        offer: Offer::new(&args, &requests, &connection),
+        optional_client: Requests::client(&connection, &metrics.api_requests, Need::Optional).0,
+        offer: Offer::new(&args, &metrics, &connection),
         started: connection.now(),
         config,
         connection,
         pod_lists: PodLists::default(),
         limiter: Mutex::new(Limiter::new(args.status_writes_per_second)),
-        requests: Arc::clone(&requests),
-        metrics: Metrics::default(),
+        requests,
+        metrics,
         args,
-    });
-    let args = &context.args;
-    let candidate = args.leader_election.then(|| Candidate::new(&context, &name));
-    let candidate = candidate.transpose()?.map(Arc::new);
-    // Remove duplicates, because a namespace that is given twice would have each of its metrics twice.
-    let namespaces: BTreeSet<_> = match args.namespace.as_slice() {
-        [] => [None].into(),
-        some => some.iter().cloned().map(Some).collect(),
     };
     // All tasks end when this is dropped.
     let mut tasks = JoinSet::new();
-    let controllers = namespaces.into_iter().map(|namespace| {
-        let (controller, writers) = Controller::new(Arc::clone(&context), namespace);
-        let controller = Arc::new(controller);
-        let watching = Arc::clone(&controller);
-        tasks.spawn(async move { watching.watch(writers).await });
-        controller
-    });
-    let controllers: Arc<[_]> = controllers.collect();
+    let controllers = Arc::new(Controllers::start(context, &mut tasks));
+    let (context, args) = (&controllers.context, &controllers.context.args);
+    let candidate = args.leader_election.then(|| Candidate::new(&controllers, &name));
+    let candidate = candidate.transpose()?.map(Arc::new);
 
     if let Some(address) = &args.health_probe_bind_address {
         let listener = address
             .listen("/healthz and /readyz", "--health-probe-bind-address")
             .await?;
-        let requests = Arc::clone(&requests);
-        let controllers = Arc::clone(&controllers);
-        let candidate = candidate.clone();
-        tasks.spawn(http::serve(
-            listener,
-            http::probes(move || ready(readiness(&requests, &controllers, candidate.as_deref()))),
-        ));
+        let (controllers, candidate) = (Arc::clone(&controllers), candidate.clone());
+        let routes = http::probes(move || ready(readiness(&controllers, candidate.as_deref())));
+        tasks.spawn(http::serve(listener, routes));
     }
     if let Some(address) = &args.metrics_bind_address {
         let listener = address.listen("/metrics", "--metrics-bind-address").await?;
-        let streams = StreamMetrics {
-            context: Arc::clone(&context),
-            controllers: Arc::clone(&controllers),
-        };
-        let routes = http::metrics(context.metrics.registry(&requests, streams));
+        registry.register_collector(Box::new(Arc::clone(&controllers)));
+        let routes = http::metrics(registry);
         if args.metrics_secure {
             let cert_dir = args.metrics_cert_dir.clone();
             let client = context.client.clone();
@@ -119,13 +99,9 @@ async fn operate(args: Args) -> anyhow::Result<()> {
         "started"
     );
 
-    let stop = stop.boxed().shared();
-    let write =
-        |stop: StopSignal| join_all(controllers.iter().map(|controller| controller.run(stop.clone())));
-    if let Some(candidate) = &candidate {
-        elect(&context, candidate, stop, write).await;
-    } else {
-        write(stop).await;
+    match candidate {
+        Some(candidate) => candidate.run(context, stop).await?,
+        None => controllers.run(stop).await,
     }
     tasks.shutdown().await;
     tracing::info!(target: targets::OPERATOR_RUN, "stopped");
@@ -133,12 +109,8 @@ async fn operate(args: Args) -> anyhow::Result<()> {
 }
 
 /// The answer of `/readyz`: the role of this replica, or why it is not ready. Anybody may ask, so only the log has the API server's replies.
-fn readiness(
-    requests: &Requests,
-    controllers: &[Arc<Controller>],
-    candidate: Option<&Candidate>,
-) -> Result<&'static str, String> {
-    let failing = requests.failing();
+fn readiness(controllers: &Controllers, candidate: Option<&Candidate>) -> Result<&'static str, String> {
+    let failing = controllers.context.requests.failing();
     let fails_in = |namespace: &Option<String>| {
         failing
             .iter()
@@ -152,24 +124,19 @@ fn readiness(
         let is_served = |lease: &ObservedLease| !lease.is_hidden && !fails_in(&lease.meta().namespace);
         controller.leases.locks.find(is_served).is_some()
     };
-    if !failing.is_empty() && !controllers.iter().any(serves_a_namespace) {
-        let problems: Vec<_> = failing
-            .iter()
-            .map(|kind| format!("cannot {kind}. See the log"))
-            .collect();
-        return Err(problems.join("\n"));
+    if !failing.is_empty() && !controllers.all.iter().any(serves_a_namespace) {
+        let problems = failing.iter().map(|kind| format!("cannot {kind}. See the log"));
+        return Err(Vec::from_iter(problems).join("\n"));
     }
-    if !controllers
-        .iter()
-        .all(|controller| controller.has_synced() || fails_in(&controller.namespace))
-    {
+    let is_waiting =
+        |controller: &Arc<Controller>| !controller.has_synced() && !fails_in(&controller.namespace);
+    if controllers.all.iter().any(is_waiting) {
         return Err("waiting for the lists of Leases and ChangeStreamLeaders".to_owned());
     }
-    if let Some(problem) = candidate.and_then(|candidate| candidate.permissions.problem()) {
+    if let Some(problem) = candidate.and_then(|candidate| candidate.coordinator.why_unready()) {
         return Err(problem);
     }
-    let is_writing = controllers.iter().any(|controller| controller.is_writing());
-    Ok(if is_writing {
+    Ok(if controllers.are_writing() {
         "this replica writes the statuses"
     } else {
         "standing by"

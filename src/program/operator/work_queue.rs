@@ -98,16 +98,15 @@ impl WorkQueue {
 
     /// Accepts keys from this call on, even before the future is polled. The future runs `work` for up to `slots` keys at once.
     /// After `stop`, it only finishes the running calls.
-    pub(crate) fn run(
+    pub(crate) fn run<F: Future<Output = Action>>(
         &self,
         slots: usize,
         stop: impl Future<Output = ()>,
-        work: impl AsyncFn(&Key) -> Action,
+        work: impl Fn(Key) -> F,
     ) -> impl Future<Output = ()> {
         let (sender, mut added) = unbounded_channel();
         *lock(&self.0) = Some(sender);
         async move {
-            let work = &work;
             let mut stop = pin!(stop);
             let mut scheduler = Scheduler::default();
             let mut running = FuturesUnordered::new();
@@ -128,7 +127,8 @@ impl WorkQueue {
                 }
                 let now = Instant::now();
                 while let Some(key) = scheduler.start(slots, now) {
-                    running.push(async move { (work(&key).await, key) });
+                    let work = work(key.clone());
+                    running.push(async move { (work.await, key) });
                 }
                 let next = scheduler.due.first().map(|(at, _)| *at).filter(|at| *at > now);
                 tokio::select! {
@@ -241,9 +241,9 @@ mod tests {
         let queue = WorkQueue::default();
         let starts = Mutex::new(Vec::new());
         let begun = Instant::now();
-        let running = queue.run(100, pending(), async |key| {
+        let running = queue.run(100, pending(), async |key: Key| {
             lock(&starts).push((begun.elapsed(), key.clone()));
-            work(key).await
+            work(&key).await
         });
         let adding = async {
             for (second, key) in added {
@@ -298,7 +298,7 @@ mod tests {
     async fn a_change_does_not_wait_for_keys_that_are_only_resynced() {
         let queue = WorkQueue::default();
         let order = Mutex::new(Vec::new());
-        let running = queue.run(100, sleep(SECOND * 60), async |key| {
+        let running = queue.run(100, sleep(SECOND * 60), async |key: Key| {
             lock(&order).push(key.name.to_string());
             if lock(&order).len() == 10 {
                 queue.add(key.sibling("changed"));
