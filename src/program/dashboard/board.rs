@@ -69,12 +69,10 @@ impl Board {
 
     /// Applies a full list of the streams, after changes may have been missed. Streams that the list lacks are marked as gone.
     pub(super) fn replace(&mut self, rows: &[ObservedStream], now: Timestamp) {
-        if !self.streams.is_empty() {
-            let listed: HashSet<_> = rows.iter().map(id).collect();
-            for (id, stream) in &mut self.streams {
-                if !listed.contains(id) {
-                    stream.vanish(now);
-                }
+        let listed: HashSet<_> = rows.iter().map(id).collect();
+        for (id, entry) in &mut self.streams {
+            if !listed.contains(id) {
+                entry.vanish(now);
             }
         }
         self.update(rows, now);

@@ -26,18 +26,14 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(5);
 pub(super) async fn follow(streams: &Reader, selection: &Selection, board: &Sender<Board>) -> LockError {
     let mut failures = 0;
     loop {
-        let works = || {
-            if std::mem::take(&mut failures) > 0 {
-                note("the store answers again");
-            }
-        };
-        let Err(error) = list_and_watch(streams, selection, board, works).await else {
+        let Err(error) = list_and_watch(streams, selection, board).await else {
             continue;
         };
         if matches!(error, LockError::ActionRequired(_)) && board.borrow().read.is_none() {
             return error;
         }
-        if failures == 0 {
+        if board.borrow().problem.is_none() {
+            failures = 0;
             note(format!("cannot read the streams, trying again: {error}"));
         }
         board.send_modify(|board| board.problem = Some(error.to_string()));
@@ -46,12 +42,11 @@ pub(super) async fn follow(streams: &Reader, selection: &Selection, board: &Send
     }
 }
 
-/// Lists and then watches the streams, until the first failure. Calls `works` for each report of the watch after the first.
+/// Lists and then watches the streams, until the first failure.
 async fn list_and_watch(
     streams: &Reader,
     selection: &Selection,
     board: &Sender<Board>,
-    mut works: impl FnMut(),
 ) -> Result<(), LockError> {
     let mut rows = streams.list(selection).await?;
     let now = streams.now().await;
@@ -65,11 +60,18 @@ async fn list_and_watch(
         });
     }
 
-    let (mut checked, mut reports) = (None::<Instant>, 0_u8);
+    let mut checked = None::<Instant>;
     let report = async |changed: Result<Vec<ObservedStream>, LockError>| {
         let changed = changed?;
+        // Only a second report proves that the watch works. The first report on Leases comes from a list, even if watching is forbidden.
+        let is_watching = checked.is_some();
         if checked.is_none_or(|at| at.elapsed() >= CHECK_INTERVAL) {
-            check(streams, selection).await?;
+            // Check that the API server answers. If it or etcd hangs, a watch falls silent, and all locks would seem to expire.
+            if let Some(leases) = streams.leases() {
+                let api = leases.api::<Lease>(selection.all_namespaces);
+                let one = ListParams::default().limit(1);
+                api.list_metadata(&one).await.map_err(explain)?;
+            }
             let standbys = streams.all_standbys(selection.all_namespaces).await;
             board.send_modify(|board| board.set_standbys(&standbys));
             let is_empty = board.borrow().shown().next().is_none();
@@ -80,14 +82,9 @@ async fn list_and_watch(
             checked = Some(Instant::now());
         }
         let now = streams.now().await;
-        // Only a second report proves that the watch works. The first report on Leases comes from a list, even if watching is forbidden.
-        reports = reports.saturating_add(1);
-        board.send_modify(|board| {
-            board.update(&changed, now);
-            board.problem.take_if(|_| reports > 1);
-        });
-        if reports > 1 {
-            works();
+        board.send_modify(|board| board.update(&changed, now));
+        if is_watching && board.send_if_modified(|board| board.problem.take().is_some()) {
+            note("the store answers again");
         }
         Ok(())
     };
@@ -99,16 +96,4 @@ async fn list_and_watch(
         result = watch => result,
         never = declared::follow(leases, selection, board) => match never {},
     }
-}
-
-/// Checks that the API server answers. If it or etcd hangs, a watch falls silent, and all locks would seem to expire. Other stores need
-/// no check, because they are polled.
-async fn check(streams: &Reader, selection: &Selection) -> Result<(), LockError> {
-    if let Some(leases) = streams.leases() {
-        let api = leases.api::<Lease>(selection.all_namespaces);
-        api.list_metadata(&ListParams::default().limit(1))
-            .await
-            .map_err(explain)?;
-    }
-    Ok(())
 }

@@ -73,18 +73,12 @@ pub(super) fn routes(board: Receiver<Board>, title: String, commands: Commands) 
     };
     let mut routes = Router::new().route("/view.json", get(data));
     for (path, kind, content) in FILES {
-        routes = routes.route(
-            path,
-            get(move || async move { ([(CONTENT_TYPE, kind)], content) }),
-        );
+        let file = get(move || async move { ([(CONTENT_TYPE, kind)], content) });
+        routes = routes.route(path, file);
     }
+    let missing = "there is no such page. The dashboard is at /\n";
     routes
-        .fallback(|| async {
-            (
-                StatusCode::NOT_FOUND,
-                "there is no such page. The dashboard is at /\n",
-            )
-        })
+        .fallback((StatusCode::NOT_FOUND, missing))
         .layer(from_fn(guard))
 }
 

@@ -28,10 +28,8 @@ pub(super) async fn now(store: &dyn Admin) -> Timestamp {
 }
 
 pub(super) async fn get(store: &dyn Admin, stream: &StreamName) -> Result<ObservedStream, LockError> {
-    Ok(ObservedStream::of_record(
-        stream.as_str(),
-        &read(store, stream).await?,
-    ))
+    let seen = read(store, stream).await?;
+    Ok(ObservedStream::of_record(stream.as_str(), &seen))
 }
 
 pub(super) async fn list(store: &dyn Admin, selection: &Selection) -> Result<Vec<ObservedStream>, LockError> {
@@ -148,13 +146,9 @@ async fn changes(
                     Some(time) => time,
                     None => *time.insert(now(store).await),
                 };
-                seen.follow(
-                    &Observation {
-                        work: stream.work.clone(),
-                        ..Observation::held(last.clone(), stream.expires_at)
-                    },
-                    Gap::Poll(polled),
-                );
+                let mut earlier = Observation::held(last.clone(), stream.expires_at);
+                earlier.work.clone_from(&stream.work);
+                seen.follow(&earlier, Gap::Poll(polled));
             }
             stream.observe_record(&seen);
         }

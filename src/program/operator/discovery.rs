@@ -2,13 +2,17 @@
 //!
 //! A declared object for the same Lease and stream takes precedence. The discovered object is then deleted.
 
-use std::time::{Duration, Instant};
+use std::{
+    fmt::Debug,
+    time::{Duration, Instant},
+};
 
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
+use k8s_openapi::NamespaceResourceScope;
 use kube::{
     Api, Resource, ResourceExt,
     api::{DeleteParams, Preconditions},
 };
+use serde::de::DeserializeOwned;
 
 use super::{
     adoption,
@@ -19,12 +23,11 @@ use super::{
 };
 use crate::{
     StreamName,
-    crd::{ChangeStreamLeader, ChangeStreamLeaderSpec},
     program::{
         observe::{
             lease::ObservedLease,
             observation::Holding,
-            resource::{DISCOVERED, MANAGED_BY},
+            resource::{DISCOVERED, MANAGED_BY, new_object},
         },
         targets,
     },
@@ -51,14 +54,11 @@ pub(crate) async fn reconcile(controller: &Controller, lease: &ObservedLease) ->
         return Ok(Action::AwaitChange);
     }
     let now = controller.context.connection.now();
-    let is_exempt = || {
-        args.keep_lease
-            .contains(&format!("{namespace}/{}", lease.name_any()))
-    };
-    let delete_in = match args.delete_unused_leases_after {
-        Some(age) if !is_exempt() => lease.until_unused_for(age, now),
-        _ => None,
-    };
+    let is_exempt = args
+        .keep_lease
+        .contains(&format!("{namespace}/{}", lease.name_any()));
+    let age = args.delete_unused_leases_after.filter(|_| !is_exempt);
+    let delete_in = age.and_then(|age| lease.until_unused_for(age, now));
     // A Lease with a declared object is never deleted.
     let objects = controller.objects_of(&Key::of(lease));
     if delete_in == Some(Duration::ZERO) && objects.iter().all(|object| object.is_discovered) {
@@ -121,40 +121,18 @@ async fn create(lease: &ObservedLease, controller: &Controller) -> kube::Result<
         );
         return Ok(());
     }
-    let mut spec = ChangeStreamLeaderSpec::new(stream);
-    spec.lease_name.clone_from(&lease.meta().name);
-    let mut object = ChangeStreamLeader::new(&name, spec);
-    let labels = [DISCOVERED, MANAGED_BY];
-    object.metadata = ObjectMeta {
-        namespace: lease.namespace(),
-        labels: Some(
-            labels
-                .map(|(key, value)| (key.to_owned(), value.to_owned()))
-                .into(),
-        ),
-        // The garbage collector deletes the object with its Lease, even if the operator is down.
-        owner_references: Some(vec![OwnerReference {
-            api_version: ObservedLease::api_version(&()).into_owned(),
-            kind: ObservedLease::kind(&()).into_owned(),
-            name: lease.name_any(),
-            uid: lease.uid().unwrap_or_default(),
-            ..OwnerReference::default()
-        }]),
-        ..object.metadata
-    };
+    let mut object = new_object(&namespace, &name, stream, &lease.name_any());
+    let labels = [DISCOVERED, MANAGED_BY].map(|(key, value)| (key.to_owned(), value.to_owned()));
+    object.labels_mut().extend(labels);
+    // The garbage collector deletes the object with its Lease, even if the operator is down.
+    object.owner_references_mut().extend(lease.owner_ref(&()));
     let client = match lease.foreign {
         Some(_) => &controller.context.optional_client,
         None => &controller.context.client,
     };
-    Api::<ChangeStreamLeader>::namespaced(client.clone(), &namespace)
-        .create(&write_params(), &object)
-        .await?;
-    tracing::info!(
-        target: targets::OPERATOR_DISCOVERY, stream,
-        namespace = lease.namespace(),
-        lease = lease.name_any(),
-        "found a new stream"
-    );
+    let objects = Api::namespaced(client.clone(), &namespace);
+    objects.create(&write_params(), &object).await?;
+    tracing::info!(target: targets::OPERATOR_DISCOVERY, stream, namespace, lease = lease.name_any(), "found a new stream");
     Ok(())
 }
 
@@ -199,23 +177,14 @@ fn is_left_over(object: &CachedObject, lease: &ObservedLease, controller: &Contr
 /// Deletes an object or a Lease only if it is unchanged, because a newer version may be in use again.
 async fn delete<K>(controller: &Controller, object: &K) -> kube::Result<()>
 where
-    K: Resource<Scope = k8s_openapi::NamespaceResourceScope, DynamicType = ()>
-        + Clone
-        + std::fmt::Debug
-        + serde::de::DeserializeOwned,
+    K: Resource<Scope = NamespaceResourceScope, DynamicType = ()> + Clone + Debug + DeserializeOwned,
 {
-    let params = DeleteParams {
-        preconditions: Some(Preconditions {
-            uid: object.uid(),
-            resource_version: object.resource_version(),
-        }),
-        ..DeleteParams::default()
-    };
-    controller
-        .api::<K>(object)
-        .delete(&object.name_any(), &params)
-        .await?;
-    Ok(())
+    let params = DeleteParams::default().preconditions(Preconditions {
+        uid: object.uid(),
+        resource_version: object.resource_version(),
+    });
+    let api = controller.api::<K>(object);
+    api.delete(&object.name_any(), &params).await.map(drop)
 }
 
 impl ObservedLease {

@@ -7,7 +7,7 @@ use std::{collections::HashMap, sync::Mutex, time::Duration};
 use jiff::Timestamp;
 use k8s_openapi::{
     api::{core::v1::ObjectReference, events::v1::Event},
-    apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta},
+    apimachinery::pkg::apis::meta::v1::MicroTime,
 };
 use kube::{
     Api, Client,
@@ -43,7 +43,7 @@ pub(crate) struct Events {
     client: Client,
     instance: String,
     /// The current window of each namespace and Event type.
-    periods: Mutex<HashMap<(String, &'static str), Period>>,
+    periods: Mutex<HashMap<(String, String), Period>>,
 }
 
 /// The Events of one type that were sent in one namespace during the current window.
@@ -56,7 +56,6 @@ struct Period {
 }
 
 /// An Event, or a repetition of it.
-#[derive(Clone)]
 struct Sent {
     reason: &'static str,
     note: String,
@@ -65,11 +64,22 @@ struct Sent {
 }
 
 impl Period {
-    /// Takes a permit for one Event, and returns the object's earlier Events. `None` if the object or its namespace is at its
-    /// limit.
-    fn try_acquire(&mut self, uid: &str, now: Instant) -> Option<&[Sent]> {
+    /// Takes a permit for one Event, and counts it as a repetition if it is one. `None` if the object or its namespace is at its limit.
+    fn admit(&mut self, uid: &str, reason: &'static str, note: String) -> Option<Sent> {
         let sent = self.sent.get(uid).map_or(&[][..], Vec::as_slice);
-        (sent.len() < PER_OBJECT && self.window.try_acquire(PER_NAMESPACE, PERIOD, now)).then_some(sent)
+        if sent.len() >= PER_OBJECT || !self.window.try_acquire(PER_NAMESPACE, PERIOD, Instant::now()) {
+            return None;
+        }
+        let earlier = sent
+            .iter()
+            .rfind(|sent| sent.reason == reason && sent.note == note);
+        let (name, count) = earlier.map_or_default(|earlier| (earlier.name.clone(), earlier.count));
+        Some(Sent {
+            reason,
+            note,
+            name,
+            count: count + 1,
+        })
     }
 }
 
@@ -90,46 +100,24 @@ impl Events {
         reason: &'static str,
         note: &str,
     ) {
-        let type_ = if type_ == EventType::Warning {
-            "Warning"
-        } else {
-            "Normal"
-        };
-        let key = (regarding.namespace.clone().unwrap_or_default(), type_);
+        let type_ = format!("{type_:?}");
+        let key = (regarding.namespace.clone().unwrap_or_default(), type_.clone());
         let uid = regarding.uid.clone().unwrap_or_default();
-        let note = shorten(note, NOTE_MAX);
-        let earlier = {
+        let admitted = {
             let mut periods = lock(&self.periods);
-            let now = Instant::now();
-            periods.retain(|_, period| !period.window.has_elapsed(PERIOD, now));
-            let sent = periods.entry(key.clone()).or_default().try_acquire(&uid, now);
-            sent.map(|sent| {
-                sent.iter()
-                    .rfind(|sent| sent.reason == reason && sent.note == note)
-                    .cloned()
-            })
+            periods.retain(|_, period| !period.window.has_elapsed(PERIOD, Instant::now()));
+            let period = periods.entry(key.clone()).or_default();
+            period.admit(&uid, reason, shorten(note, NOTE_MAX))
         };
-        let result = match earlier {
-            Some(earlier) => {
-                let first = Sent {
-                    reason,
-                    note,
-                    name: name(regarding),
-                    count: 1,
-                };
-                timeout(SEND_TIMEOUT, self.send(regarding, type_, first, earlier))
-                    .await
-                    .map_err(|_| "the API server is slow")
-            }
+        let result = match admitted {
+            Some(event) => timeout(SEND_TIMEOUT, self.send(regarding, &type_, event))
+                .await
+                .map_err(|_| "the API server is slow"),
             None => Err("there are too many"),
         };
-        let mut periods = lock(&self.periods);
-        let Some(period) = periods.get_mut(&key) else {
-            return;
-        };
-        match result {
-            Ok(Ok(sent)) => period.sent.entry(uid).or_default().push(sent),
-            Err(cause) if !period.has_warned => {
+        match (result, lock(&self.periods).get_mut(&key)) {
+            (Ok(Ok(sent)), Some(period)) => period.sent.entry(uid).or_default().push(sent),
+            (Err(cause), Some(period)) if !period.has_warned => {
                 period.has_warned = true;
                 tracing::warn!(
                     target: targets::OPERATOR_CHANGE, namespace = key.0, name = regarding.name,
@@ -141,47 +129,34 @@ impl Events {
         }
     }
 
-    /// Increments the series count of the `earlier` Event, or else creates `first`.
-    async fn send(
-        &self,
-        regarding: &ObjectReference,
-        type_: &str,
-        first: Sent,
-        earlier: Option<Sent>,
-    ) -> kube::Result<Sent> {
-        let api = Api::<Event>::namespaced(
-            self.client.clone(),
-            regarding.namespace.as_deref().unwrap_or_default(),
-        );
+    /// Updates the series of a repeated Event, or else creates the Event.
+    async fn send(&self, regarding: &ObjectReference, type_: &str, mut sent: Sent) -> kube::Result<Sent> {
+        let namespace = regarding.namespace.as_deref().unwrap_or_default();
+        let api = Api::<Event>::namespaced(self.client.clone(), namespace);
         let now = MicroTime(Timestamp::now());
-        if let Some(mut repeated) = earlier {
-            repeated.count += 1;
-            let series = Patch::Merge(json!({"series": {"count": repeated.count, "lastObservedTime": now}}));
-            match api
-                .patch(&repeated.name, &PatchParams::apply(FIELD_MANAGER), &series)
-                .await
-            {
+        if sent.count > 1 {
+            let series = Patch::Merge(json!({"series": {"count": sent.count, "lastObservedTime": now}}));
+            let params = PatchParams::apply(FIELD_MANAGER);
+            match api.patch(&sent.name, &params, &series).await {
                 // The earlier Event was deleted, so create a new one.
                 Err(kube::Error::Api(status)) if status.code == 404 => {}
-                result => return result.map(|_| repeated),
+                result => return result.map(|_| sent),
             }
         }
-        let event = Event {
-            metadata: ObjectMeta {
-                name: Some(first.name.clone()),
-                ..ObjectMeta::default()
-            },
+        (sent.name, sent.count) = (name(regarding), 1);
+        let mut event = Event {
             regarding: Some(regarding.clone()),
             type_: Some(type_.to_owned()),
-            reason: Some(first.reason.to_owned()),
-            action: Some(first.reason.to_owned()),
-            note: Some(first.note.clone()),
+            reason: Some(sent.reason.to_owned()),
+            action: Some(sent.reason.to_owned()),
+            note: Some(sent.note.clone()),
             event_time: Some(now),
             reporting_controller: Some(FIELD_MANAGER.to_owned()),
             reporting_instance: Some(self.instance.clone()),
             ..Event::default()
         };
-        api.create(&write_params(), &event).await.map(|_| first)
+        event.metadata.name = Some(sent.name.clone());
+        api.create(&write_params(), &event).await.map(|_| sent)
     }
 }
 
