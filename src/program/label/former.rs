@@ -3,7 +3,7 @@
 //! A selector cannot ask for any of several labels. So each round lists the Pods with one label, and checks all labels of those Pods. A new
 //! leadership gets its round at once. After that, the labels take turns.
 
-use std::{collections::VecDeque, future::ready, time::Duration};
+use std::{collections::VecDeque, future::ready, mem::discriminant, time::Duration};
 
 use tokio::{
     select,
@@ -67,7 +67,6 @@ impl Labeler {
         let mut resync = interval(RESYNC);
         resync.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut last_logged = LastLogged::default();
-        let mut was_forbidden = false;
         loop {
             rounds.update(lock_tokens.borrow_and_update().clone());
             let is_resync = select! {
@@ -78,30 +77,21 @@ impl Labeler {
             let Some(label) = rounds.next(is_resync) else {
                 continue;
             };
-            let result = self.round(&label, &rounds.lock_tokens, is_resync).await;
-            let text = || {
-                format!(
+            let Err(error) = self.round(&label, &rounds.lock_tokens, is_resync).await else {
+                sleep(ROUND_MIN).await;
+                continue;
+            };
+            let (pause, log_again) = match error {
+                Error::Forbidden(_) => (FORBIDDEN_RETRY, Duration::MAX),
+                _ => (RETRY, LOG_AGAIN),
+            };
+            // A conflict usually means that the former leader has just removed its label itself.
+            if !matches!(error, Error::Conflict) && last_logged.is_due(discriminant(&error), log_again) {
+                error.log(format!(
                     "cannot remove the label {label} from former leaders, so a frozen one would stay behind its Service"
-                )
-            };
-            let pause = match &result {
-                Ok(()) => ROUND_MIN,
-                // Usually, the former leader has just removed its label itself.
-                Err(Error::Conflict) => RETRY,
-                Err(error @ Error::Forbidden(_)) => {
-                    if !std::mem::replace(&mut was_forbidden, true) {
-                        error.log(text());
-                    }
-                    FORBIDDEN_RETRY
-                }
-                Err(error) => {
-                    if last_logged.is_due((), LOG_AGAIN) {
-                        error.log(text());
-                    }
-                    RETRY
-                }
-            };
-            if result.is_err() && !rounds.urgent.contains(&label) {
+                ));
+            }
+            if !rounds.urgent.contains(&label) {
                 rounds.urgent.push_back(label);
             }
             sleep(pause).await;
