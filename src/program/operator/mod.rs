@@ -3,7 +3,7 @@
 //! Start with `controller.rs` and `reconcile.rs`. A change takes this path:
 //!
 //! ```text
-//! watch -> cache -> WorkQueue -> reconcile -> plan -> Limiter -> status write -> Events
+//! watch -> cache -> WorkQueue -> reconcile: gather the facts -> plan -> Limiter -> status write -> Events
 //! ```
 //!
 //! The operator is level-triggered: it looks at a Lease as it is now. So it can miss a short leadership, but the Lease still counts it. The
@@ -55,7 +55,7 @@
 //! | `selected_pods` | knows which Pods match the selector of crash takeover |
 //! | `pause` | pauses and resumes streams as `spec.paused` asks |
 //! | `opt_in` | finds out which namespaces have granted the permissions for crash takeover and pauses |
-//! | `change` | finds changes of leadership and failures, and reports them as Events and in the log |
+//! | `change` | finds the changes of leadership and the failures that become Events and log lines |
 //! | `events` | sends Events, and limits their number |
 //! | `requests` | counts and logs API requests, and remembers which kinds fail |
 //! | `metrics`, `collector` | export the metrics of the operator, and those of the streams |

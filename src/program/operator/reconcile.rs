@@ -33,6 +33,7 @@ pub(super) async fn reconcile(controller: &Controller, object: Arc<CachedObject>
     let (context, object) = (&controller.context, &*object);
     pause::reconcile(controller, &object.lease());
 
+    // Find the Lease. A change to `Overdue` needs a permit of the limiter, and has to wait if there is none.
     let cached = controller.lease(&object.lease());
     let defers_overdue = cached.as_ref().is_some_and(|lease| {
         object.state != Some(StreamState::Overdue)
@@ -48,6 +49,7 @@ pub(super) async fn reconcile(controller: &Controller, object: Arc<CachedObject>
         crash_takeover::keep_reviewing(controller, lease);
     }
 
+    // Gather the facts, and plan.
     let plan_for = |lease: Option<&Arc<ObservedLease>>| {
         let facts = gather_facts(controller, object, lease.map(Arc::as_ref), defers_overdue);
         plan(object, lease, facts)
@@ -59,6 +61,7 @@ pub(super) async fn reconcile(controller: &Controller, object: Arc<CachedObject>
         plan = plan_for(lease.as_ref());
     }
 
+    // Write, unless the object has to go.
     if discovery::delete_if_obsolete(object, lease.as_deref(), controller).await? {
         return Ok(Action::AwaitChange);
     }
