@@ -1,4 +1,4 @@
-//! Faults that were reported against other tools, reproduced with Leasewarden on a real API server. `docs/dev/scenarios.md`
+//! Faults that were reported against other tools, reproduced with Leasewarden on a real API server. `README.md`
 //! lists them. Each test also fails if its fault did not happen.
 
 mod connections;

@@ -1,4 +1,4 @@
-//! Checks that each scenario in `docs/dev/scenarios.md` has a test with its number, and the other way round.
+//! Checks that each scenario in `README.md` has a test with its number, and the other way round.
 
 use std::{collections::BTreeSet, fs, path::Path};
 
@@ -31,7 +31,7 @@ fn each_listed_scenario_has_a_test_and_each_test_is_of_a_listed_scenario() {
     let mut tested = BTreeSet::new();
     numbers_of_tests(&root.join("tests"), &mut tested);
     numbers_of_tests(&root.join("src"), &mut tested);
-    let page = fs::read_to_string(root.join("docs/dev/scenarios.md")).unwrap();
+    let page = fs::read_to_string(root.join("tests/integration/scenarios/README.md")).unwrap();
     let number = |line: &str| Some(line.strip_prefix("| ")?.split_once(" |")?.0.to_owned());
     let is_number = |number: &String| number.contains(|c: char| c.is_ascii_digit());
     let listed: BTreeSet<_> = page.lines().filter_map(number).filter(is_number).collect();
