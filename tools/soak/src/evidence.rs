@@ -1,4 +1,7 @@
-//! The evidence of a run, in a folder that only a run that has passed removes. `docs/dev/proof.md` describes its files.
+//! The evidence of a run, in a folder that only a run that has passed removes.
+//!
+//! The folder is named after the seed. Begin with `summary.txt`, which has the first failures. `timeline.log` has all faults and elections,
+//! and `terms.json` has the leaderships as the checker saw them. All times are nanoseconds since the machine started.
 //!
 //! The driver and all processes append to the timeline as things happen, so it also survives a driver that is killed.
 
