@@ -65,7 +65,7 @@ pub fn main() -> ExitCode {
     );
     let result = match cli.command {
         #[cfg(target_os = "linux")]
-        Command::Run(args) => Ok(run::run(*args)),
+        Command::Run(args) => Ok(run::run(&args)),
         #[cfg(target_os = "linux")]
         Command::Supervise(args) => return exit_code(run::supervisor::run(&args), run::exit::OTHER_FAILURE),
         #[cfg(unix)]

@@ -4,6 +4,8 @@
 
 use std::{ffi::OsString, path::PathBuf, time::Duration};
 
+use anyhow::ensure;
+
 use crate::{
     StreamName, Ttl,
     election::check_watchdog,
@@ -97,7 +99,7 @@ pub(crate) struct Args {
 
     /// How long the command may take to end after SIGTERM, if the lock cannot be renewed. Default and maximum: a quarter of the TTL.
     #[arg(long, value_name = "DURATION", value_parser = duration)]
-    pub(crate) grace_period: Option<Duration>,
+    grace_period: Option<Duration>,
 
     /// Stop the command if it shows no progress for this long, so that a standby takes over. Progress is a touch of
     /// $LEASEWARDEN_PROGRESS_FILE, or a good answer to --probe. With neither, this limits the time of a job. Default: no watchdog.
@@ -167,6 +169,26 @@ pub(crate) struct Args {
 }
 
 impl Args {
+    /// Refuses options that contradict each other.
+    pub(super) fn check(&self) -> anyhow::Result<()> {
+        let (grace_period, longest) = (self.grace_period(), self.ttl.as_duration() / 4);
+        ensure!(
+            grace_period <= longest,
+            "--grace-period {grace_period:?} is more than a quarter of --ttl {}, so a single failed renewal could stop the command. Use \
+             at most {longest:?}, or a longer TTL",
+            self.ttl
+        );
+        ensure!(
+            self.restart || !self.spread,
+            "--spread (LEASEWARDEN_SPREAD) needs --restart, because it stops the command whenever the stream moves"
+        );
+        Ok(())
+    }
+
+    pub(super) fn grace_period(&self) -> Duration {
+        self.grace_period.unwrap_or(self.ttl.as_duration() / 4)
+    }
+
     pub(crate) fn is_job(&self) -> bool {
         self.no_wait || !self.min_hold.is_zero()
     }

@@ -30,7 +30,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{
     Args,
-    exit::{INTERRUPTED, LOST, OTHER_FAILURE, STALLED, code_of, is_interrupted, killed_by},
+    exit::{INTERRUPTED, LOST, STALLED, exit_code, is_interrupted, killed_by},
     label::Label,
     probe::Probe,
     processes,
@@ -54,18 +54,18 @@ const DRAIN_MAX: Duration = Duration::from_secs(60);
 /// stopped is in [`Leadership::stop`].
 pub(super) async fn run_command(
     args: &Args,
-    grace_period: Duration,
     probe: Option<&Probe>,
     leadership: &Leadership,
     label: &Label,
     signals: &mut Signals,
 ) -> anyhow::Result<(u8, Ending)> {
+    let grace_period = args.grace_period();
     let progress = Progress::new(args.watchdog, probe)?;
     let mut watch = pin!(progress.watch(leadership, || label.set_ready()));
     // Poll once now, so that the watch records the state of the progress file before the command can touch it.
     watch.as_mut().now_or_never();
     let mut valid_until = leadership.renewed(None).await;
-    let mut supervisor = Supervisor::start(args, grace_period, leadership, valid_until, &progress).await?;
+    let mut supervisor = Supervisor::start(args, leadership, valid_until, &progress).await?;
     let pid = supervisor.pid();
     let _reaper = pid.map(|pid| AbortOnDropHandle::new(tokio::spawn(processes::reap_adopted(pid))));
     let stop = leadership.stop();
@@ -181,7 +181,6 @@ struct Supervisor {
 impl Supervisor {
     async fn start(
         args: &Args,
-        grace_period: Duration,
         leadership: &Leadership,
         valid_until: Moment,
         progress: &Progress<'_>,
@@ -202,7 +201,7 @@ impl Supervisor {
         let process = command
             .arg(format!("--lock={}", reader.as_raw_fd()))
             .arg(format!("--failure={}", failure.as_raw_fd()))
-            .arg(format!("--grace-period={}ms", grace_period.as_millis()))
+            .arg(format!("--grace-period={}ms", args.grace_period().as_millis()))
             .args(args.signal_group.then_some("--signal-group"))
             .args(args.can_finish().then_some("--can-finish"))
             .args(
@@ -217,10 +216,7 @@ impl Supervisor {
                 "LEASEWARDEN_TOKEN",
                 leadership.token().map_or_default(|token| token.to_string()),
             )
-            .env(
-                "LEASEWARDEN_EXPIRES_FILE",
-                format!("/proc/{}/fd/{}", std::process::id(), expires.as_raw_fd()),
-            )
+            .env("LEASEWARDEN_EXPIRES_FILE", progress::path_of(&expires))
             .env(progress::VARIABLE, &progress.file)
             .process_group(0)
             .spawn()?;
@@ -244,11 +240,6 @@ impl Supervisor {
             .filter(|cause| !cause.is_empty())
             .or(status.signal().map(killed_by))
     }
-}
-
-fn exit_code(status: ExitStatus) -> u8 {
-    let code = status.code().and_then(|code| u8::try_from(code).ok());
-    code.or(status.signal().map(code_of)).unwrap_or(OTHER_FAILURE)
 }
 
 fn log_stall(leadership: &Leadership, grace_period: Duration, probe_error: Option<String>) {

@@ -1,5 +1,7 @@
 //! The exit codes of `leasewarden run`, as in sysexits.h where it has a similar one.
 
+use std::{os::unix::process::ExitStatusExt, process::ExitStatus};
+
 use nix::{
     libc::{SIGHUP, SIGINT, SIGQUIT},
     sys::signal::Signal,
@@ -19,6 +21,11 @@ pub(super) const INTERRUPTED: u8 = 143;
 /// The code that a shell reports for a process that this signal has ended.
 pub(super) fn code_of(signal: i32) -> u8 {
     u8::try_from(128 + signal).unwrap_or(u8::MAX)
+}
+
+pub(super) fn exit_code(status: ExitStatus) -> u8 {
+    let code = status.code().and_then(|code| u8::try_from(code).ok());
+    code.or(status.signal().map(code_of)).unwrap_or(OTHER_FAILURE)
 }
 
 pub(super) fn killed_by(signal: i32) -> String {

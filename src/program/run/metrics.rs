@@ -95,11 +95,8 @@ impl Metrics {
     }
 
     /// Serves `/metrics`, `/healthz` and `/readyz` from now on.
-    ///
-    /// # Errors
-    /// The address cannot be used.
     pub(super) async fn serve(
-        self,
+        &self,
         address: &Address,
         stream: &StreamName,
         standbys: StandbysMetric,
@@ -112,9 +109,9 @@ impl Metrics {
         registry.register_collector(Box::new(self.clone()));
         let help = "Requests for the lock that had no usable answer";
         registry.register("lock_request_errors", help, self.errors.clone());
-        let readiness = Arc::new(readiness);
+        let (readiness, metrics) = (Arc::new(readiness), self.clone());
         let state = move || {
-            let (readiness, metrics) = (Arc::clone(&readiness), self.clone());
+            let (readiness, metrics) = (Arc::clone(&readiness), metrics.clone());
             async move { readiness.check(metrics.is_leading()).await.map(|()| "ready") }
         };
         http::serve_metrics_and_probes(address, http::metrics(all).merge(http::probes(state))).await
@@ -126,10 +123,13 @@ impl Collector for Metrics {
         let leaderships = lock(&self.leaderships);
         let (is_lost, has_stalled) = leaderships.lost_or_stalled();
         let help = "1 if this instance leads the stream.";
-        ConstGauge::new(i64::from(
-            leaderships.present.is_some() && !is_lost && !has_stalled,
-        ))
-        .encode(encoder.encode_descriptor("stream_leader", help, None, MetricType::Gauge)?)?;
+        let leads = leaderships.present.is_some() && !is_lost && !has_stalled;
+        ConstGauge::new(i64::from(leads)).encode(encoder.encode_descriptor(
+            "stream_leader",
+            help,
+            None,
+            MetricType::Gauge,
+        )?)?;
         for (name, help, count) in [
             (
                 "leadership_lost",
@@ -147,12 +147,8 @@ impl Collector for Metrics {
                 leaderships.stalls + u64::from(has_stalled),
             ),
         ] {
-            ConstCounter::new(count).encode(encoder.encode_descriptor(
-                name,
-                help,
-                None,
-                MetricType::Counter,
-            )?)?;
+            let metric = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
+            ConstCounter::new(count).encode(metric)?;
         }
         Ok(())
     }

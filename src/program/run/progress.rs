@@ -55,8 +55,7 @@ impl<'a> Progress<'a> {
             Some((file, folder)) => (file, Some(folder), None),
             None => {
                 let open = File::from(memfd_create(c"progress", MFdFlags::MFD_CLOEXEC)?);
-                let file = format!("/proc/{}/fd/{}", std::process::id(), open.as_raw_fd());
-                (file.into(), None, Some(open))
+                (path_of(&open), None, Some(open))
             }
         };
         // A touch counts only when we see it, so this interval delays it by at most 2 % of the watchdog.
@@ -130,6 +129,11 @@ impl Drop for Progress<'_> {
             let _ = fs::remove_dir_all(folder);
         }
     }
+}
+
+/// The path at which other processes find a file that this process has open.
+pub(super) fn path_of(file: &File) -> PathBuf {
+    format!("/proc/{}/fd/{}", std::process::id(), file.as_raw_fd()).into()
 }
 
 /// A value that changes with each touch of the file. It is never compared with a clock, which may jump.

@@ -2,7 +2,6 @@
 
 use std::{process::ExitCode, sync::Arc, time::Duration};
 
-use anyhow::Context;
 use tokio::{
     join, select,
     time::{Instant, sleep, timeout},
@@ -46,7 +45,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// How long the exit waits for a job's outcome to be recorded. The wait is limited because our parent process may be waiting for us.
 const OUTCOME_TIMEOUT: Duration = Duration::from_secs(60);
 
-pub(crate) fn run(args: Args) -> ExitCode {
+pub(crate) fn run(args: &Args) -> ExitCode {
     let code = start(args).unwrap_or_else(|error| {
         note(chain(&*error));
         if is_usage(&error) { USAGE } else { OTHER_FAILURE }
@@ -54,48 +53,26 @@ pub(crate) fn run(args: Args) -> ExitCode {
     ExitCode::from(code)
 }
 
-fn start(args: Args) -> anyhow::Result<u8> {
-    let longest = args.ttl.as_duration() / 4;
-    let grace_period = args.grace_period.unwrap_or(longest);
-    if grace_period > longest {
-        return Err(usage(format!(
-            "--grace-period {grace_period:?} is more than a quarter of --ttl {}, so a single failed renewal could stop the command. Use \
-             at most {longest:?}, or a longer TTL",
-            args.ttl
-        )));
-    }
-    if args.spread && !args.restart {
-        return Err(usage(
-            "--spread (LEASEWARDEN_SPREAD) needs --restart, because it stops the command whenever the stream moves",
-        ));
-    }
-    let probe = probe(&args).map_err(usage)?;
+fn start(args: &Args) -> anyhow::Result<u8> {
+    args.check().map_err(usage)?;
+    let probe = args
+        .probe
+        .as_deref()
+        .map(|url| Probe::new(url, args.watchdog, args.label_leader));
+    let probe = probe.transpose().map_err(usage)?;
     let signals = Signals::listen()?;
     start_log(&args.log)?;
     block_on(async {
-        let code = lead(args, grace_period, probe.as_ref(), signals).await;
+        let code = lead(args, probe.as_ref(), signals).await;
         flush().await;
         code
     })
 }
 
-fn probe(args: &Args) -> anyhow::Result<Option<Probe>> {
-    let Some(url) = &args.probe else { return Ok(None) };
-    let watchdog = args.watchdog.context(
-        "--probe (LEASEWARDEN_PROBE) needs --watchdog, which says how long the probe may fail. Add, for example, --watchdog 1m",
-    )?;
-    Probe::new(url, watchdog, args.label_leader).map(Some)
-}
-
-async fn lead(
-    args: Args,
-    grace_period: Duration,
-    probe: Option<&Probe>,
-    mut signals: Signals,
-) -> anyhow::Result<u8> {
+async fn lead(args: &Args, probe: Option<&Probe>, mut signals: Signals) -> anyhow::Result<u8> {
     processes::adopt_orphans()?;
     let connected = select! {
-        connected = connect(&args) => connected,
+        connected = connect(args) => connected,
         // Stay interruptible, because a credential plugin may wait for a login.
         signal = signals.next_end() => return Ok(signal.exit_code()),
     };
@@ -110,7 +87,7 @@ async fn lead(
     warn_of_typo("stream name", args.stream.as_str());
     let mut elector = LeaderElector::new(Arc::clone(&locks))
         .ttl(args.ttl)
-        .grace_period(grace_period)
+        .grace_period(args.grace_period())
         .min_hold(args.min_hold)
         .with_placement();
     if let Some(enabled) = args.crash_takeover {
@@ -130,30 +107,16 @@ async fn lead(
         });
     }
     let metrics = Metrics::default();
-    elector = elector.on_event_immediately({
-        let metrics = metrics.clone();
-        move |event| metrics.count_error(&event)
-    });
+    let counter = metrics.clone();
+    elector = elector.on_event_immediately(move |event| counter.count_error(&event));
     let label = labeler.map_or_default(Label::start);
     if let Some(address) = &args.metrics_bind_address {
         // Check readiness only if the probes are served. Otherwise nobody would read the result, and a cron job would pay for the check.
         let readiness = Readiness::start(&*locks, Some(&args.stream), label.permissions.clone());
         let standbys = StandbysMetric(elector.shared.replica.clone());
-        metrics
-            .clone()
-            .serve(address, &args.stream, standbys, readiness)
-            .await?;
+        metrics.serve(address, &args.stream, standbys, readiness).await?;
     }
-    let code = take_turns(
-        &args,
-        grace_period,
-        probe,
-        &elector,
-        &metrics,
-        &label,
-        &mut signals,
-    )
-    .await;
+    let code = take_turns(args, probe, &elector, &metrics, &label, &mut signals).await;
     join!(elector.leave(EXIT_TIMEOUT), label.stop());
     code
 }
@@ -169,7 +132,6 @@ async fn connect(args: &Args) -> anyhow::Result<(Arc<dyn LockService>, Option<La
 /// Runs the command whenever this process leads, or only once without `--restart`.
 async fn take_turns(
     args: &Args,
-    grace_period: Duration,
     probe: Option<&Probe>,
     elector: &LeaderElector,
     metrics: &Metrics,
@@ -186,7 +148,7 @@ async fn take_turns(
         let stop = Arc::clone(leadership.stop());
         metrics.lead(&leadership);
         label.lead(args, &leadership);
-        let (code, ending) = match run_command(args, grace_period, probe, &leadership, label, signals).await {
+        let (code, ending) = match run_command(args, probe, &leadership, label, signals).await {
             Ok((code, ending)) => (Ok(code), ending),
             Err(error) => (Err(error), Ending::failed("could not start the command")),
         };
@@ -238,11 +200,10 @@ async fn take_turns(
         if has_moved {
             continue;
         }
-        restarts = if begun.elapsed() > PAUSE_MAX {
-            1
-        } else {
-            restarts + 1
-        };
+        if begun.elapsed() > PAUSE_MAX {
+            restarts = 0;
+        }
+        restarts += 1;
         let (stream, pause) = (args.stream.clone(), backoff(PAUSE, PAUSE_MAX, restarts));
         let text = if ending == Ending::Stalled {
             format!("has stalled. Trying to lead {stream} again after standbys have had their turn")

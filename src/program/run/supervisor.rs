@@ -4,11 +4,12 @@ use std::{
     collections::{BTreeSet, HashSet},
     fs::{self, File},
     io::{self, Write},
-    process::ExitCode,
+    os::unix::process::ExitStatusExt,
+    process::{ExitCode, ExitStatus},
     time::Duration,
 };
 
-use anyhow::{Context, bail};
+use anyhow::Context;
 use nix::{
     sys::{
         prctl,
@@ -29,7 +30,7 @@ use tokio::{
 
 use super::{
     Supervise,
-    exit::{LOST, NOT_FOUND, OTHER_FAILURE, code_of, is_interrupted, killed_by},
+    exit::{LOST, NOT_FOUND, OTHER_FAILURE, exit_code, is_interrupted, killed_by},
     processes,
     signals::{Received, Signals},
     spawn::{explain_exit, spawn},
@@ -50,15 +51,14 @@ pub(crate) fn run(args: &Supervise) -> anyhow::Result<ExitCode> {
     prctl::set_name(c"supervisor")?;
     let signals = Signals::listen()?;
     start_log(&args.log)?;
-    let code = block_on(async {
+    block_on(async {
         let code = supervise(args, signals).await;
         if let Some(folder) = &args.remove {
             let _ = fs::remove_dir_all(folder);
         }
         flush().await;
-        code
-    })?;
-    Ok(ExitCode::from(code))
+        code.map(ExitCode::from)
+    })
 }
 
 /// The least time in which background work may end by itself, as the `tee` of a script's log does.
@@ -110,18 +110,14 @@ async fn supervise(args: &Supervise, mut signals: Signals) -> anyhow::Result<u8>
         }
     }
 
-    let [program, arguments @ ..] = &*args.command else {
-        bail!("there is no command");
-    };
+    let (program, arguments) = args.command.split_first().context("there is no command")?;
     let mut command = match spawn(program, arguments) {
         Ok(pid) => Supervised::new(pid, args),
         Err(code) => {
-            let why = if code == NOT_FOUND {
-                "was not found"
-            } else {
-                "cannot be run"
-            };
-            report(&format!("the command {why}"));
+            report(match code {
+                NOT_FOUND => "the command was not found",
+                _ => "the command cannot be run",
+            });
             return Ok(code);
         }
     };
@@ -255,9 +251,8 @@ impl<'a> Supervised<'a> {
                     terminal.stopped(signal);
                 }
             } else {
-                let code = status.exit_status().and_then(|code| u8::try_from(code).ok());
                 self.killed_by = status.terminating_signal();
-                self.exit_code = code.or(self.killed_by.map(code_of)).unwrap_or(OTHER_FAILURE);
+                self.exit_code = exit_code(ExitStatus::from_raw(status.as_raw()));
                 // A terminal sends Ctrl-C to the command, and not to us. SIGQUIT is a request to stop only if it ends the command.
                 self.is_stop_requested |= match self.exit_code {
                     0 => self.has_got_quit,
