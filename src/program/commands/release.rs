@@ -8,9 +8,8 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use anyhow::bail;
+use anyhow::{bail, ensure};
 
-use self::prepared::Release;
 use crate::{
     StreamName,
     lock::explain_pause,
@@ -66,12 +65,10 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
-    if !args.yes && !io::stdin().is_terminal() {
-        bail!(
-            "cannot ask for confirmation, because standard input is not a terminal. If you are sure that the leader no longer \
-                    runs, add --yes"
-        );
-    }
+    ensure!(
+        args.yes || io::stdin().is_terminal(),
+        "cannot ask for confirmation, because standard input is not a terminal. If you are sure that the leader no longer runs, add --yes"
+    );
     let streams = args.store.own_streams(Some(&args.stream)).await?;
     streams.unused().into_iter().for_each(note);
     let stream = streams.get(&args.stream).await?;
@@ -87,19 +84,16 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
         .is_some_and(|work| work.never_renews && work.outcome.is_none());
     // Only our leaders have a fencing token. The labels prove nothing, because a Lease may be shared with another library.
     let is_another_tool = stream.token().is_none();
-    if let Some(holder) = stream
-        .holder()
-        .filter(|_| (never_renews || is_another_tool) && !args.force)
+    if let Some(holder) = stream.holder()
+        && (never_renews || is_another_tool)
+        && !args.force
     {
         let problem = if never_renews {
             "never renews its lock, so no check can tell whether its job still runs"
         } else {
             "belongs to another tool, which may renew only just before the expiry, so no check can tell whether it still runs"
         };
-        bail!(
-            "{} {problem}. If you are sure that it does not, use --force",
-            printable(holder)
-        );
+        bail!("{holder} {problem}. If you are sure that it does not, use --force");
     }
     let (mut is_told, mut too_long) = (false, None);
     let wait = |holder: &str, left: Duration| {
@@ -118,11 +112,11 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
         }
         ControlFlow::Continue(())
     };
-    let Some(release) = Release::prepare(&streams, &args.stream, wait).await? else {
+    let Some(release) = prepared::prepare(&streams, &args.stream, wait).await? else {
         writeln!(io::stdout(), "nothing to release: nobody holds the lock")?;
         return Ok(());
     };
-    let holder = printable(release.holder());
+    let holder = printable(&release.holder);
     if let Some(check) = too_long {
         bail!(
             "it would take {check} to check whether {holder} still renews the lock. If you are sure that it no longer runs, use --force"
@@ -131,11 +125,11 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     let doubt = if args.force {
         "was not checked, so".to_owned()
     } else {
-        format!("has not renewed the lock for {}, but", short(release.silence()))
+        format!("has not renewed the lock for {}, but", short(release.silence))
     };
     let work = stream.work.as_ref();
     let end_of_job = match stream.holder() {
-        Some(leader) => (stream.phase.is_flagged_hold() && leader == release.holder()).then_some("has ended"),
+        Some(leader) => (stream.phase.is_flagged_hold() && leader == release.holder).then_some("has ended"),
         None => work
             .and_then(|work| work.hold_on_record(SystemTime::now()))
             .map(|_| "has crashed or lost its lock"),
@@ -154,7 +148,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     if !args.yes && !is_confirmed(&question)? {
         bail!("the lock was not released, because you did not confirm it");
     }
-    release.write().await?;
+    release.write.await?;
     writeln!(io::stdout(), "released the lock of {holder}")?;
     Ok(())
 }

@@ -4,10 +4,10 @@
 
 use std::{
     ops::ControlFlow,
-    sync::Arc,
     time::{Duration, SystemTime},
 };
 
+use futures_util::future::LocalBoxFuture;
 use tokio::time::{Instant, sleep};
 
 use crate::{
@@ -20,72 +20,56 @@ use crate::{
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
 
 /// A release that is prepared, but not written yet.
-pub(crate) enum Release {
-    Lease(Box<Abandoned>),
-    /// A lock in a store other than Kubernetes. The `Duration` is how long its record was watched.
-    Record(Arc<dyn Admin>, StreamName, LockState, Duration),
+pub(super) struct Release<'a> {
+    pub(super) holder: String,
+    /// A lower bound on the time since the holder last renewed the lock. The bound does not hold if `wait` has ended the watch early.
+    pub(super) silence: Duration,
+    /// Fails if the lock has changed since it was watched, or if there is no usable answer.
+    pub(super) write: LocalBoxFuture<'a, Result<(), LockError>>,
 }
 
-impl Release {
-    /// Watches a lock until its holder has not renewed it for half of its TTL. About every second, this calls `wait` with the holder and
-    /// the time that is left. `wait` can end the watch early. Returns `None` if nobody holds the lock.
-    ///
-    /// # Errors
-    /// If the holder renews the lock, or if there is no usable answer.
-    pub(crate) async fn prepare(
-        streams: &Reader,
-        stream: &StreamName,
-        wait: impl FnMut(&str, Duration) -> ControlFlow<()>,
-    ) -> Result<Option<Self>, LockError> {
-        Ok(match streams {
-            Reader::Leases(leases) => {
-                leases.require(&streams.get(stream).await?).await?;
-                let (client, name) = (leases.client.clone(), leases.lease_name(stream));
-                let lease = Abandoned::watch(client, &leases.namespace, &name, stream, wait).await?;
-                lease.map(|lease| Self::Lease(Box::new(lease)))
-            }
-            Reader::Records(store) if store.unused().is_some() => None,
-            Reader::Records(store) => {
-                let record = watch_record(&**store, stream, wait).await?;
-                record
-                    .map(|(record, silence)| Self::Record(Arc::clone(store), stream.clone(), record, silence))
-            }
-        })
-    }
-
-    pub(crate) fn holder(&self) -> &str {
-        match self {
-            Self::Lease(lease) => lease.holder(),
-            Self::Record(_, _, record, _) => &record.holder,
+/// Watches a lock until its holder has not renewed it for half of its TTL. About every second, this calls `wait` with the holder and
+/// the time that is left. `wait` can end the watch early. Returns `None` if nobody holds the lock.
+///
+/// # Errors
+/// If the holder renews the lock, or if there is no usable answer.
+pub(super) async fn prepare<'a>(
+    streams: &'a Reader,
+    stream: &'a StreamName,
+    wait: impl FnMut(&str, Duration) -> ControlFlow<()>,
+) -> Result<Option<Release<'a>>, LockError> {
+    Ok(match streams {
+        Reader::Leases(leases) => {
+            leases.require(&streams.get(stream).await?).await?;
+            let (client, name) = (leases.client.clone(), leases.lease_name(stream));
+            let lease = Abandoned::watch(client, &leases.namespace, &name, stream, wait).await?;
+            lease.map(|lease| Release {
+                holder: lease.holder().to_owned(),
+                silence: lease.silence(),
+                write: Box::pin(lease.release()),
+            })
         }
-    }
-
-    /// A lower bound on the time since the holder last renewed the lock. The bound does not hold if `wait` has ended the watch early.
-    pub(crate) fn silence(&self) -> Duration {
-        match self {
-            Self::Lease(lease) => lease.silence(),
-            Self::Record(.., silence) => *silence,
+        Reader::Records(store) if store.unused().is_some() => None,
+        Reader::Records(store) => {
+            let record = watch_record(&**store, stream, wait).await?;
+            record.map(|(record, silence)| Release {
+                holder: record.holder.clone(),
+                silence,
+                write: Box::pin(release_record(&**store, stream, record)),
+            })
         }
-    }
+    })
+}
 
-    /// # Errors
-    /// If the lock has changed since it was watched, or if there is no usable answer.
-    pub(crate) async fn write(self) -> Result<(), LockError> {
-        match self {
-            Self::Lease(lease) => lease.release().await,
-            Self::Record(store, stream, record, _) => {
-                // A lock that is already free counts as released: it may have expired while the user was asked to confirm.
-                if store.release_unchanged(&stream, &record).await?
-                    || store.locks()?.lock_state(&stream).await?.is_none()
-                {
-                    return Ok(());
-                }
-                Err(LockError::ActionRequired(
-                    "the lock has changed in the meantime, so it was not released. `leasewarden status` shows who leads".to_owned(),
-                ))
-            }
-        }
+async fn release_record(store: &dyn Admin, stream: &StreamName, seen: LockState) -> Result<(), LockError> {
+    // A lock that is already free counts as released: it may have expired while the user was asked to confirm.
+    if store.release_unchanged(stream, &seen).await? || store.locks()?.lock_state(stream).await?.is_none() {
+        return Ok(());
     }
+    Err(LockError::ActionRequired(
+        "the lock has changed in the meantime, so it was not released. `leasewarden status` shows who leads"
+            .to_owned(),
+    ))
 }
 
 async fn watch_record(
