@@ -47,10 +47,11 @@ pub fn main() -> ExitCode {
     }
     let is_plugin = program == "kubectl-leasewarden";
     let command = values::lenient(definition(is_plugin));
-    let matches = inherit::parse(&command, &args)
-        .inspect(values::check_stream)
-        .and_then(values::check_exact_name);
-    let cli = match matches.and_then(|matches| Cli::from_arg_matches(&matches)) {
+    let parsed = inherit::parse(&command, &args).and_then(|matches| {
+        values::check_stream(&matches)?;
+        Cli::from_arg_matches(&matches)
+    });
+    let cli = match parsed {
         Ok(cli) => cli,
         Err(error) => {
             let code = refusal_code(&error, &args);

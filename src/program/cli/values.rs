@@ -36,26 +36,22 @@ fn is<T: 'static>(arg: &Arg) -> bool {
     arg.get_value_parser().type_id() == TypeId::of::<T>()
 }
 
-/// Warns of a typo in the stream name, unless the subcommand has a log. Such a subcommand must start its log before it can warn.
-pub(crate) fn check_stream(matches: &ArgMatches) {
+/// Warns of a typo in the stream name, and refuses a stream that `--exact-name` cannot give a Lease.
+pub(crate) fn check_stream(matches: &ArgMatches) -> Result<(), clap::Error> {
     if let Some((_, matches)) = matches.subcommand()
-        && !matches.ids().any(|id| id == "log")
         && let Ok(Some(stream)) = matches.try_get_one::<StreamName>("stream")
     {
-        warn_of_typo("stream name", stream.as_str());
+        // A subcommand that has a log warns by itself, after it has started the log.
+        if !matches.ids().any(|id| id == "log") {
+            warn_of_typo("stream name", stream.as_str());
+        }
+        if let Ok(Some(true)) = matches.try_get_one::<bool>("exact_name")
+            && let Err(error) = Naming::Exact.check(stream.as_str())
+        {
+            return Err(clap::Error::raw(ErrorKind::ValueValidation, format!("{error}\n")));
+        }
     }
-}
-
-/// Refuses a stream that `--exact-name` cannot give a Lease.
-pub(crate) fn check_exact_name(matches: ArgMatches) -> Result<ArgMatches, clap::Error> {
-    if let Some((_, matches)) = matches.subcommand()
-        && let Ok(Some(true)) = matches.try_get_one::<bool>("exact_name")
-        && let Ok(Some(stream)) = matches.try_get_one::<StreamName>("stream")
-        && let Err(error) = Naming::Exact.check(stream.as_str())
-    {
-        return Err(clap::Error::raw(ErrorKind::ValueValidation, format!("{error}\n")));
-    }
-    Ok(matches)
+    Ok(())
 }
 
 #[cfg(test)]

@@ -53,7 +53,7 @@ pub(crate) fn run(args: &Args, is_plugin: bool) -> anyhow::Result<()> {
             },
             options,
             namespace: streams.leases().map(|leases| leases.namespace.clone()),
-            naming: match (streams.leases(), args.store.locks.name_prefix()) {
+            naming: match (streams.leases(), args.store.locks.name_prefix.as_deref()) {
                 (Some(leases), _) => leases.naming.clone(),
                 // Build the naming without validation, because a key prefix in Redis need not be a DNS label.
                 (None, Some(prefix)) => Naming::Prefixed(prefix.to_owned()),

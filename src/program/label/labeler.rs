@@ -44,15 +44,19 @@ impl Labeler {
         let advice = "--label-leader needs the name of the Pod. Set the variable POD_NAME with a fieldRef to metadata.name";
         let own = variable("POD_NAME").ok_or_else(|| usage(advice))?;
         let locks = &store.locks;
-        let config = locks.cluster.clone().config().await?;
+        let config = locks.cluster.config().await?;
         let names = match store.identity()? {
             Some(identity) => Names {
                 place: lease_name(&identity),
                 naming: Naming::Derived,
             },
             None => Names {
-                place: locks.namespace().unwrap_or(&config.default_namespace).to_owned(),
-                naming: Naming::new(locks.name_prefix(), locks.exact_name)?,
+                place: locks
+                    .namespace
+                    .as_ref()
+                    .unwrap_or(&config.default_namespace)
+                    .clone(),
+                naming: Naming::new(locks.name_prefix.as_deref(), locks.exact_name)?,
             },
         };
         let client = crate::cluster::client(&config)?;

@@ -5,6 +5,7 @@
 use std::{path::PathBuf, time::Duration};
 
 use anyhow::bail;
+use clap::{ValueEnum, builder::PossibleValue};
 
 use crate::{
     Ttl,
@@ -75,13 +76,8 @@ pub(crate) struct Args {
 
     /// When to write the status of objects without a spec.statusPolicy. Full: on every change of leadership, and in between to
     /// keep expirationTime in the future. TransitionsOnly: only on changes of leadership.
-    #[arg(
-        long,
-        env = "LEASEWARDEN_STATUS_POLICY",
-        value_enum,
-        default_value_t = Policy::Full
-    )]
-    status_policy: Policy,
+    #[arg(long, env = "LEASEWARDEN_STATUS_POLICY", default_value = "Full")]
+    pub(crate) status_policy: StatusPolicy,
 
     /// The most status writes per second that only keep an expirationTime or a lag up to date. If that is not enough, EXPIRES has a
     /// limit instead of a time for some streams. The operator always writes changes of leadership or state at once.
@@ -222,13 +218,17 @@ impl Switch for clap::Arg {
     }
 }
 
-/// The values of `spec.statusPolicy`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-enum Policy {
-    #[value(name = "Full")]
-    Full,
-    #[value(name = "TransitionsOnly")]
-    TransitionsOnly,
+impl ValueEnum for StatusPolicy {
+    fn value_variants<'a>() -> &'a [Self] {
+        &[Self::Full, Self::TransitionsOnly]
+    }
+
+    fn to_possible_value(&self) -> Option<PossibleValue> {
+        Some(match self {
+            Self::Full => "Full".into(),
+            Self::TransitionsOnly => "TransitionsOnly".into(),
+        })
+    }
 }
 
 /// The address to listen on, if any.
@@ -312,13 +312,5 @@ impl Args {
             bail!("--opt-in-role and --opt-in-service-account need each other");
         }
         Ok(self)
-    }
-
-    /// The status policy for objects that have none of their own.
-    pub(crate) fn status_policy(&self) -> StatusPolicy {
-        match self.status_policy {
-            Policy::Full => StatusPolicy::Full,
-            Policy::TransitionsOnly => StatusPolicy::TransitionsOnly,
-        }
     }
 }

@@ -107,7 +107,7 @@ fn gather_facts(
     let policy = match context.args.status_writes_per_second {
         // With a write budget of 0, omit `lagSeconds`: it could not be refreshed.
         0 => StatusPolicy::TransitionsOnly,
-        _ => object.spec.status_policy.unwrap_or(context.args.status_policy()),
+        _ => object.spec.status_policy.unwrap_or(context.args.status_policy),
     };
     let is_over_budget = lease.is_some_and(|lease| {
         let (limiter, key) = (lock(&context.limiter), Key::of(object));

@@ -42,7 +42,7 @@ pub(crate) fn run(args: Args) -> anyhow::Result<()> {
 async fn operate(args: Args) -> anyhow::Result<()> {
     // Install the signal handlers first, so that a signal is not missed while the cluster's configuration is loaded.
     let stop = stop_signal()?;
-    let config = args.cluster.clone().config().await?;
+    let config = args.cluster.config().await?;
     // Outside a Pod, the log and the Events still need a name.
     let name = std::env::var("POD_NAME").ok().filter(|name| !name.is_empty());
     let name = name.unwrap_or_else(|| FIELD_MANAGER.to_owned());

@@ -13,7 +13,7 @@ use crate::{
 };
 
 /// The options of every subcommand that talks to a cluster.
-#[derive(Debug, Clone, clap::Args)]
+#[derive(Debug, clap::Args)]
 pub(crate) struct Cluster {
     /// The kubeconfig to use. Default: $KUBECONFIG, then ~/.kube/config, then the Pod's service account.
     #[arg(long, value_name = "FILE")]
@@ -26,22 +26,18 @@ pub(crate) struct Cluster {
 
 impl Cluster {
     /// Uses the given file and context, or else the environment.
-    pub(crate) async fn config(self) -> anyhow::Result<kube::Config> {
+    pub(crate) async fn config(&self) -> anyhow::Result<kube::Config> {
         let is_chosen = self.kubeconfig.is_some() || self.context.is_some();
-        let found = find(self.kubeconfig, self.context).await;
-        let config = found.map_err(|error| {
-            if is_chosen {
-                usage(format!("{error}. Correct --kubeconfig or --context"))
-            } else {
-                error.into()
-            }
-        })?;
-        Ok(log_in(config).await?)
+        match find(self.kubeconfig.clone(), self.context.clone()).await {
+            Ok(config) => Ok(log_in(config).await?),
+            Err(error) if is_chosen => Err(usage(format!("{error}. Correct --kubeconfig or --context"))),
+            Err(error) => Err(error.into()),
+        }
     }
 }
 
 /// The options of every subcommand that works with locks.
-#[derive(Debug, Clone, clap::Args)]
+#[derive(Debug, clap::Args)]
 pub(crate) struct Locks {
     /// The namespace of the Leases. Default: the namespace of the kubeconfig or the service account.
     #[arg(long, short = 'n', env = "LEASEWARDEN_NAMESPACE", value_name = "NAME", value_parser = not_empty)]
@@ -62,17 +58,9 @@ pub(crate) struct Locks {
 }
 
 impl Locks {
-    pub(crate) fn namespace(&self) -> Option<&str> {
-        self.namespace.as_deref()
-    }
-
-    pub(crate) fn name_prefix(&self) -> Option<&str> {
-        self.name_prefix.as_deref()
-    }
-
     /// The cluster, with the chosen namespace as its default, and how its Leases are named.
-    pub(crate) async fn config(self) -> anyhow::Result<(kube::Config, Naming)> {
-        let naming = Naming::new(self.name_prefix(), self.exact_name)?;
+    pub(crate) async fn config(&self) -> anyhow::Result<(kube::Config, Naming)> {
+        let naming = Naming::new(self.name_prefix.as_deref(), self.exact_name)?;
         let mut config = self.cluster.config().await.map_err(|error| {
             if error.is::<ClusterError>() {
                 anyhow!("{error}. If you have no cluster, use --store local, or --store with a URL of Redis or MongoDB")
@@ -80,14 +68,14 @@ impl Locks {
                 error
             }
         })?;
-        if let Some(namespace) = self.namespace {
-            config.default_namespace = namespace;
+        if let Some(namespace) = &self.namespace {
+            config.default_namespace.clone_from(namespace);
         }
         Ok((config, naming))
     }
 
     /// Sets up the lock service. This sends no request to the API server yet.
-    pub(crate) async fn connect(self) -> anyhow::Result<LeaseLockService> {
+    pub(crate) async fn connect(&self) -> anyhow::Result<LeaseLockService> {
         let (config, naming) = self.config().await?;
         tracing::info!(
             target: targets::CLI_CONFIG, store = without_secrets(&config.cluster_url.to_string()),

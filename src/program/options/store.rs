@@ -58,7 +58,7 @@ impl Store {
     pub(crate) async fn connect(&self) -> anyhow::Result<Arc<dyn LockService>> {
         match self.outside_kubernetes()? {
             Some(store) => Ok(store.locks()?),
-            None => Ok(Arc::new(self.locks.clone().connect().await?)),
+            None => Ok(Arc::new(self.locks.connect().await?)),
         }
     }
 
@@ -75,7 +75,7 @@ impl Store {
             }
             return Ok((store.locks()?, None));
         }
-        let (config, naming) = self.locks.clone().config().await?;
+        let (config, naming) = self.locks.config().await?;
         let leases = LeaseReader::new(config.clone(), naming)?
             .following(Some(stream))
             .await?;
@@ -89,10 +89,9 @@ impl Store {
         if let Some(store) = self.outside_kubernetes()? {
             return Ok(Reader::Records(store));
         }
-        let (config, naming) = self.locks.clone().config().await?;
-        Ok(Reader::Leases(
-            LeaseReader::new(config, naming)?.following(stream).await?,
-        ))
+        let (config, naming) = self.locks.config().await?;
+        let leases = LeaseReader::new(config, naming)?;
+        Ok(Reader::Leases(leases.following(stream).await?))
     }
 
     /// Like [`own_streams`](Self::own_streams), for subcommands that only read. `stream` may also be the election of another tool.
@@ -122,10 +121,8 @@ impl Store {
 
     /// A value of `--store` that names this store from any working directory. `@FILE` is not expanded, so its password stays in the file.
     pub(crate) fn absolute(&self) -> std::ffi::OsString {
-        match (
-            self.file.get(),
-            self.store.strip_prefix('@').map(std::path::absolute),
-        ) {
+        let url_file = self.store.strip_prefix('@').map(std::path::absolute);
+        match (self.file.get(), url_file) {
             (Some(file), _) => ["local:".as_ref(), file.as_os_str()].into_iter().collect(),
             (None, Some(Ok(file))) => ["@".as_ref(), file.as_os_str()].into_iter().collect(),
             _ => self.store.clone().into(),
@@ -165,7 +162,7 @@ impl Store {
             Some("kubernetes") => return Ok(None),
             // Include the boot id, because on another node the same path is another file.
             Some("local") => fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default(),
-            _ => self.locks.name_prefix().unwrap_or_default().to_owned(),
+            _ => self.locks.name_prefix.clone().unwrap_or_default(),
         };
         Ok(Some(format!("{} {scope}", without_secrets(url))))
     }
@@ -180,76 +177,38 @@ impl Store {
 
     /// Returns `None` if the locks are in Kubernetes.
     pub(crate) fn outside_kubernetes(&self) -> anyhow::Result<Option<Arc<dyn Admin>>> {
-        let store = self.url()?;
-        let kind = store.split_once(':').map_or(store, |(kind, _)| kind);
-        let is_kubernetes = match kind {
+        let (url, name_prefix) = (self.url()?, self.locks.name_prefix.as_deref());
+        let problem = match url.split_once(':').map_or(url, |(kind, _)| kind) {
             // A variable or a Secret may not be filled yet. With the default store, this replica would lead beside the others.
-            _ if store.is_empty() => {
-                return Err(usage(
-                    "--store or LEASEWARDEN_STORE is empty. Name the store of the other replicas. For Leases, write kubernetes",
-                ));
+            _ if url.is_empty() => {
+                "--store or LEASEWARDEN_STORE is empty. Name the store of the other replicas. For Leases, write kubernetes"
             }
-            "kubernetes" if store != kind => {
-                return Err(usage(
-                    "--store kubernetes takes no colon. Choose the cluster with --context, and the namespace with --namespace",
-                ));
+            _ if url == "kubernetes" => return Ok(None),
+            "kubernetes" => {
+                "--store kubernetes takes no colon. Choose the cluster with --context, and the namespace with --namespace"
             }
-            kind => kind == "kubernetes",
-        };
-        if !is_kubernetes && self.locks.namespace().is_some() {
-            return Err(usage(
-                "--namespace is only for kubernetes. Leave it out, or unset LEASEWARDEN_NAMESPACE",
-            ));
-        }
-        if !is_kubernetes && self.locks.exact_name {
-            return Err(usage(
-                "--exact-name is only for kubernetes, because other stores never change a name. Leave it out, or unset LEASEWARDEN_EXACT_NAME",
-            ));
-        }
-        Ok(match kind {
-            "kubernetes" => None,
-            "local" | "mongodb" | "mongodb+srv" if self.locks.name_prefix().is_some() => {
-                return Err(usage(
-                    "--name-prefix is only for kubernetes and redis. To keep locks apart, use another file (local:FILE) or another \
-                     database (mongodb://HOST/DATABASE)",
-                ));
+            _ if self.locks.namespace.is_some() => {
+                "--namespace is only for kubernetes. Leave it out, or unset LEASEWARDEN_NAMESPACE"
             }
-            "local" => Some(Arc::new(local(store.strip_prefix("local:"), &self.file)?)),
-            _ if kind.starts_with("redis") || kind.starts_with("valkey") => {
-                let name_prefix = self.locks.name_prefix();
-                let locks = RedisLockService::with_warnings(store, name_prefix, warn).map_err(usage)?;
-                tracing::info!(
-                    target: targets::CLI_STORE, store = without_secrets(store),
-                    name_prefix,
-                    "the locks are in Redis"
-                );
-                warn_of_typo("name prefix", name_prefix.unwrap_or_default());
-                Some(Arc::new(RedisAdmin::new(locks)))
+            _ if self.locks.exact_name => {
+                "--exact-name is only for kubernetes, because other stores never change a name. Leave it out, or unset LEASEWARDEN_EXACT_NAME"
             }
-            _ if kind.starts_with("mongodb") => {
-                let locks = MongoLockService::with_warnings(store, warn).map_err(usage)?;
-                let named = locks.database();
-                let database = named.unwrap_or("test");
-                tracing::info!(
-                    target: targets::CLI_STORE, store = without_secrets(store),
-                    database,
-                    "the locks are in MongoDB"
-                );
-                if named.is_none() {
-                    warn(
-                        "the URL names no database, so the locks are in the database test. Programs that name another one use other locks",
-                    );
-                }
-                Some(Arc::new(locks))
+            "local" | "mongodb" | "mongodb+srv" if name_prefix.is_some() => {
+                "--name-prefix is only for kubernetes and redis. To keep locks apart, use another file (local:FILE) or another database \
+                 (mongodb://HOST/DATABASE)"
             }
+            "local" => return local(url.strip_prefix("local:"), &self.file).map(Some),
+            kind if kind.starts_with("redis") || kind.starts_with("valkey") => {
+                return redis(url, name_prefix).map(Some);
+            }
+            kind if kind.starts_with("mongodb") => return mongodb(url).map(Some),
+            // Do not repeat the value in the error, because it may contain a password.
             _ => {
-                // Do not repeat the value in the error, because it may contain a password.
-                return Err(usage(
-                    "--store must be kubernetes, local, local:FILE for a SQLite file, redis://HOST, mongodb://HOST/DATABASE, or @FILE with \
-                     one of these in a file. Without --store, the value comes from LEASEWARDEN_STORE",
-                ));
+                "--store must be kubernetes, local, local:FILE for a SQLite file, redis://HOST, mongodb://HOST/DATABASE, or @FILE with one of \
+                 these in a file. Without --store, the value comes from LEASEWARDEN_STORE"
             }
-        })
+        };
+        Err(usage(problem))
     }
 }
 
@@ -259,22 +218,38 @@ pub(crate) fn read_url(given: &str, what: &str) -> anyhow::Result<String> {
     let Some(file) = given.strip_prefix('@') else {
         return Ok(trim(given.as_bytes()));
     };
-    match fs::read(file).map(|bytes| trim(&bytes)) {
-        Ok(url) if url.contains('\n') => Err(usage(format!(
-            "cannot read {what} from {file}: the file has several lines. Write only the URL into it"
-        ))),
-        Ok(url) if url.is_empty() => Err(usage(format!(
-            "cannot read {what} from {file}: the file is empty. Write the URL into it, or name another file after the @"
-        ))),
-        Ok(url) => Ok(url),
-        Err(error) => Err(usage(format!(
-            "cannot read {what} from {file}: {error}. After the @, write the path of a file that contains the URL"
-        ))),
+    let problem = match fs::read(file).map(|bytes| trim(&bytes)) {
+        Ok(url) if url.contains('\n') => "the file has several lines. Write only the URL into it",
+        Ok(url) if url.is_empty() => {
+            "the file is empty. Write the URL into it, or name another file after the @"
+        }
+        Ok(url) => return Ok(url),
+        Err(error) => &format!("{error}. After the @, write the path of a file that contains the URL"),
+    };
+    Err(usage(format!("cannot read {what} from {file}: {problem}")))
+}
+
+fn redis(url: &str, name_prefix: Option<&str>) -> anyhow::Result<Arc<dyn Admin>> {
+    let locks = RedisLockService::with_warnings(url, name_prefix, warn).map_err(usage)?;
+    tracing::info!(target: targets::CLI_STORE, store = without_secrets(url), name_prefix, "the locks are in Redis");
+    warn_of_typo("name prefix", name_prefix.unwrap_or_default());
+    Ok(Arc::new(RedisAdmin::new(locks)))
+}
+
+fn mongodb(url: &str) -> anyhow::Result<Arc<dyn Admin>> {
+    let locks = MongoLockService::with_warnings(url, warn).map_err(usage)?;
+    let database = locks.database().unwrap_or("test");
+    tracing::info!(target: targets::CLI_STORE, store = without_secrets(url), database, "the locks are in MongoDB");
+    if locks.database().is_none() {
+        warn(
+            "the URL names no database, so the locks are in the database test. Programs that name another one use other locks",
+        );
     }
+    Ok(Arc::new(locks))
 }
 
 /// Finds the file of `local`, or of `local:FILE`, and keeps its path in `found`.
-fn local(given: Option<&str>, found: &OnceLock<PathBuf>) -> anyhow::Result<LockFile> {
+fn local(given: Option<&str>, found: &OnceLock<PathBuf>) -> anyhow::Result<Arc<dyn Admin>> {
     let file = match given {
         None => local_file()?,
         Some("") => {
@@ -315,7 +290,7 @@ fn local(given: Option<&str>, found: &OnceLock<PathBuf>) -> anyhow::Result<LockF
              --store {store}"
         ));
     }
-    Ok(locks)
+    Ok(Arc::new(locks))
 }
 
 /// The file that the programs of a user share. It must outlive a restart of the machine, because fencing tokens must go on rising.
