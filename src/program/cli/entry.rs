@@ -1,7 +1,6 @@
 //! Starts the subcommand that the arguments name, and turns its result into an exit code.
 
 use std::{
-    ffi::OsString,
     io::{self, Write},
     path::Path,
     process::ExitCode,
@@ -25,7 +24,7 @@ use crate::{
         commands::{completion, control, crd, history, release, selftest, status, verify, wait, who},
         dashboard, doctor, operator,
         options::inherit,
-        print,
+        print::note,
         process::block_on,
         usage::is_usage,
     },
@@ -54,9 +53,14 @@ pub fn main() -> ExitCode {
     let cli = match parsed {
         Ok(cli) => cli,
         Err(error) => {
-            let code = refusal_code(&error, &args);
+            let code = match args.get(1) {
+                _ if !error.use_stderr() => 0,
+                #[cfg(target_os = "linux")]
+                Some(subcommand) if subcommand == "run" => run::exit::USAGE,
+                _ => USAGE,
+            };
             mistakes::explain(error, &command, &args);
-            return code;
+            return code.into();
         }
     };
     // These subcommands exit with 1 for the answer "no", so their errors exit with 2.
@@ -85,27 +89,17 @@ pub fn main() -> ExitCode {
         Command::Doctor(args) => block_on(doctor::run(*args)).map(answer),
         Command::Selftest(args) => selftest::run(args).map(done),
         Command::Operator(args) => operator::run(*args).map(done),
-        Command::Crd(args) => crd::run(&args).map(done),
-        Command::Completion(args) => completion::run(&args, Cli::command()).map(done),
-        Command::Version => version().map(done),
-        Command::Reference => reference::run(Cli::command()).map(done),
+        Command::Crd(_) => crd::yaml().and_then(|yaml| print(&yaml)),
+        Command::Completion(args) => print(&completion::script(&args, Cli::command())),
+        Command::Version => print(&Cli::command().render_version()),
+        Command::Reference => print(&reference::page(Cli::command())),
     };
     exit_code(result, if answers { 2 } else { 1 })
 }
 
-/// The exit code after clap has refused the arguments, or has shown the help.
-fn refusal_code(error: &clap::Error, args: &[OsString]) -> ExitCode {
-    match args.get(1) {
-        _ if !error.use_stderr() => ExitCode::SUCCESS,
-        #[cfg(target_os = "linux")]
-        Some(subcommand) if subcommand == "run" => run::exit::USAGE.into(),
-        _ => USAGE.into(),
-    }
-}
-
-fn version() -> anyhow::Result<()> {
-    io::stdout().write_all(Cli::command().render_version().as_bytes())?;
-    Ok(())
+fn print(text: &str) -> anyhow::Result<ExitCode> {
+    io::stdout().write_all(text.as_bytes())?;
+    Ok(ExitCode::SUCCESS)
 }
 
 fn done((): ()) -> ExitCode {
@@ -124,7 +118,7 @@ fn exit_code(result: anyhow::Result<ExitCode>, on_error: u8) -> ExitCode {
         // A closed pipe is not an error: its reader has read enough, as in `leasewarden status | head -1`.
         Err(error) if error.downcast_ref().is_some_and(is_closed) => ExitCode::SUCCESS,
         Err(error) => {
-            print::note(chain(&*error));
+            note(chain(&*error));
             ExitCode::from(if is_usage(&error) { USAGE } else { on_error })
         }
     }

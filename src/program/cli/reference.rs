@@ -2,10 +2,7 @@
 //!
 //! Options that many subcommands share stand once, and each subcommand names those that it takes.
 
-use std::{
-    fmt::Write as _,
-    io::{self, Write},
-};
+use std::fmt::Write;
 
 use clap::{Arg, ArgAction, Args, Command};
 
@@ -35,12 +32,7 @@ Each command says which of these it takes. All commands also take `-h` or `--hel
 
 ";
 
-pub(crate) fn run(command: Command) -> anyhow::Result<()> {
-    io::stdout().write_all(page(command).as_bytes())?;
-    Ok(())
-}
-
-fn page(mut program: Command) -> String {
+pub(super) fn page(mut program: Command) -> String {
     let common = Log::augment_args(Store::augment_args(Command::new("common")))
         .disable_help_flag(true)
         .help_template("{options}");

@@ -33,12 +33,11 @@ pub(crate) struct Args {
     shell: Shell,
 }
 
-pub(crate) fn run(args: &Args, mut command: clap::Command) -> anyhow::Result<()> {
+pub(crate) fn script(args: &Args, mut command: clap::Command) -> String {
     // Generate into a buffer, because `generate` panics if it writes to a closed standard output.
     let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut command, "leasewarden", &mut script);
-    io::stdout().write_all(&script)?;
-    Ok(())
+    String::from_utf8_lossy_owned(script)
 }
 
 /// Prints the completions of the last argument, in the format that kubectl expects from its plugins. The first argument is the name of the

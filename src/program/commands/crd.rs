@@ -2,8 +2,6 @@
 //!
 //! `crds/changestreamleaders.leasewarden.dev.yaml` has the same content. A test compares them.
 
-use std::io::Write;
-
 const HEADER: &str = "\
 # The CRD of the operator. `leasewarden crd` prints it. `kubectl get csleaders` then shows the leader of each stream.
 ---
@@ -17,16 +15,9 @@ const HEADER: &str = "\
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {}
 
-pub(crate) fn run(_: &Args) -> anyhow::Result<()> {
-    std::io::stdout().write_all(yaml()?.as_bytes())?;
-    Ok(())
-}
-
-fn yaml() -> anyhow::Result<String> {
-    Ok(format!(
-        "{HEADER}{}\n",
-        serde_saphyr::to_string(&crate::crd::definition())?
-    ))
+pub(crate) fn yaml() -> anyhow::Result<String> {
+    let definition = serde_saphyr::to_string(&crate::crd::definition())?;
+    Ok(format!("{HEADER}{definition}\n"))
 }
 
 #[cfg(test)]
