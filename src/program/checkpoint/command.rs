@@ -4,7 +4,7 @@
 
 use std::io::{self, IsTerminal};
 
-use anyhow::bail;
+use anyhow::{bail, ensure};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
@@ -157,7 +157,14 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     if let Some(change) = args.change(&database, &checkpoint).await? {
         change.warnings.iter().for_each(note);
         if !args.yes {
-            confirm(change.question)?;
+            ensure!(
+                io::stdin().is_terminal(),
+                "cannot ask for confirmation, because standard input is not a terminal. If you are sure, add --yes"
+            );
+            ensure!(
+                is_confirmed(change.question)?,
+                "nothing was changed, because you did not confirm it"
+            );
         }
         let was_blocked = checkpoint.last_error().is_some_and(|error| error.blocks);
         checkpoint = database.write(checkpoint, &change).await?;
@@ -174,18 +181,6 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     if args.output == Output::Json {
         let document = document(&args.stream, &place, &checkpoint, letters.ok(), now);
         format!("{document:#}").split('\n').try_for_each(step)?;
-    }
-    Ok(())
-}
-
-fn confirm(question: &str) -> anyhow::Result<()> {
-    if !io::stdin().is_terminal() {
-        bail!(
-            "cannot ask for confirmation, because standard input is not a terminal. If you are sure, add --yes"
-        );
-    }
-    if !is_confirmed(question)? {
-        bail!("nothing was changed, because you did not confirm it");
     }
     Ok(())
 }
@@ -209,6 +204,7 @@ fn fields(checkpoint: &Checkpoint, now: Timestamp) -> Fields {
         Some(false) => "no",
         None => "<unknown>",
     };
+    let error = checkpoint.last_error();
     let mut fields = vec![
         ("Follows:", checkpoint.source()),
         ("Position:", position.map(ToString::to_string)),
@@ -217,12 +213,8 @@ fn fields(checkpoint: &Checkpoint, now: Timestamp) -> Fields {
         ("Token:", checkpoint.token().map(ToString::to_string)),
         ("Rebuild:", checkpoint.has_pending_rebuild().then_some(rebuild)),
         ("Foreign copy:", Some(foreign.to_owned())),
+        ("Last error:", error.as_ref().map(|error| error.message.into())),
     ];
-    let error = checkpoint.last_error();
-    fields.push((
-        "Last error:",
-        error.as_ref().map(|error| error.message.to_owned()),
-    ));
     if let Some(error) = error {
         let blocks = if error.blocks {
             "yes"

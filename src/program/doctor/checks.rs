@@ -3,8 +3,10 @@
 use std::time::Duration;
 
 use jiff::Timestamp;
-use k8s_openapi::api::admissionregistration::v1::{ValidatingWebhook, ValidatingWebhookConfiguration};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
+use k8s_openapi::{
+    api::admissionregistration::v1::{ValidatingWebhook, ValidatingWebhookConfiguration},
+    apimachinery::pkg::{apis::meta::v1::LabelSelector, version::Info},
+};
 use kube::{
     Client, ResourceExt,
     api::{ListParams, ObjectList},
@@ -12,7 +14,7 @@ use kube::{
 
 use super::{
     Args, leases,
-    permissions::Permissions,
+    permissions::{GROUP, Permissions, covers},
     records,
     timing::{self, clock_difference, unreachable},
 };
@@ -69,18 +71,10 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<bool> {
         config.auth_info.impersonate = args.user;
     }
     match streams.client.apiserver_version().await {
-        Ok(version) => report(vec![server(
-            &config.cluster_url,
-            &version.git_version,
-            &version.minor,
-        )])?,
+        Ok(version) => report(vec![server(&config.cluster_url, &version)])?,
         Err(error) => {
-            let text = format!(
-                "{}: {}",
-                config.cluster_url,
-                unreachable(&explain(error), UNREACHABLE)
-            );
-            report(vec![Fix(text)])?;
+            let problem = unreachable(&explain(error), UNREACHABLE);
+            report(vec![Fix(format!("{}: {problem}", config.cluster_url))])?;
             return Ok(false);
         }
     }
@@ -142,10 +136,14 @@ async fn ttl_of(streams: &LeaseReader, lease: &str) -> Option<Ttl> {
     Ttl::new(lock.ttl.filter(|_| has_led)?).ok()
 }
 
-fn server(url: &http::Uri, version: &str, minor: &str) -> Finding {
+fn server(url: &http::Uri, version: &Info) -> Finding {
     // Some providers add a plus sign.
-    let minor: u32 = minor.trim_end_matches('+').parse().unwrap_or(OPERATOR_MINOR);
-    let text = format!("{url} runs Kubernetes {version}");
+    let minor: u32 = version
+        .minor
+        .trim_end_matches('+')
+        .parse()
+        .unwrap_or(OPERATOR_MINOR);
+    let text = format!("{url} runs Kubernetes {}", version.git_version);
     if minor < OPERATOR_MINOR {
         return Hint(format!(
             "{text}. Locks work, but the operator needs 1.{OPERATOR_MINOR}"
@@ -171,30 +169,21 @@ async fn latency(streams: &LeaseReader, ttl: Ttl) -> Finding {
         Ok(_) => Ok(()),
         // A 403 counts as a reply, because programs need no permission for this Lease.
         Err(kube::Error::Api(status)) if status.code == 403 => Ok(()),
-        Err(error) => Err(unreachable(&explain(error), UNREACHABLE)),
+        Err(error) => Err(explain(error)),
     };
-    timing::latency("the API server", ttl, request).await
+    timing::latency("the API server", UNREACHABLE, ttl, request).await
 }
 
 async fn operator(streams: &LeaseReader) -> kube::Result<Vec<Finding>> {
-    let objects = streams
-        .api::<ChangeStreamLeader>(false)
-        .list(&ListParams::default().limit(1))
-        .await;
-    match objects {
-        Ok(_) => {}
-        Err(kube::Error::Api(status)) if status.code == 404 => {
-            return Ok(vec![Hint(
-                "the operator is not installed. Locks do not need it. It adds `kubectl get csleaders`, earlier leaders and alerts".to_owned(),
-            )]);
-        }
-        // This needs only a right in the namespace, for which the user can ask.
-        Err(error) => {
-            return Ok(vec![Hint(format!(
-                "cannot check the operator: {}",
-                explain(error)
-            ))]);
-        }
+    let objects = streams.api::<ChangeStreamLeader>(false);
+    if let Err(error) = objects.list(&ListParams::default().limit(1)).await {
+        return Ok(vec![Hint(match error {
+            kube::Error::Api(status) if status.code == 404 => {
+                "the operator is not installed. Locks do not need it. It adds `kubectl get csleaders`, earlier leaders and alerts".to_owned()
+            }
+            // This needs only a right in the namespace, for which the user can ask.
+            error => format!("cannot check the operator: {}", explain(error)),
+        })]);
     }
     let params = ListParams::default().labels(&format!("{}={}", HIDDEN.0, HIDDEN.1));
     let mut leases = streams.api::<ObservedLease>(true).list(&params).await?.items;
@@ -222,8 +211,15 @@ async fn operator(streams: &LeaseReader) -> kube::Result<Vec<Finding>> {
 async fn webhooks(client: &Client, ttl: Ttl) -> kube::Result<Vec<Finding>> {
     let mut findings = Vec::new();
     for kind in ["mutating", "validating"] {
-        let webhooks = webhooks_of(client, kind).await?;
-        findings.extend(webhooks.map(|webhook| judge(&webhook, kind, ttl)));
+        let path = format!("/apis/admissionregistration.k8s.io/v1/{kind}webhookconfigurations");
+        let request = http::Request::get(path).body(Vec::new());
+        // Parse mutating webhooks as validating ones, because both kinds have the fields that we read.
+        let list: ObjectList<ValidatingWebhookConfiguration> =
+            client.request(request.map_err(kube::Error::HttpError)?).await?;
+        let webhooks = list.iter().flat_map(|item| item.webhooks.iter().flatten());
+        for webhook in webhooks.filter(|webhook| sees_leases(webhook)) {
+            findings.push(judge(webhook, kind, ttl));
+        }
     }
     if findings.is_empty() {
         findings.push(Fine("no webhook can delay or reject a renewal".to_owned()));
@@ -231,37 +227,18 @@ async fn webhooks(client: &Client, ttl: Ttl) -> kube::Result<Vec<Finding>> {
     Ok(findings)
 }
 
-/// The webhooks of this kind that see Leases.
-async fn webhooks_of(client: &Client, kind: &str) -> kube::Result<impl Iterator<Item = ValidatingWebhook>> {
-    let path = format!("/apis/admissionregistration.k8s.io/v1/{kind}webhookconfigurations");
-    let request = http::Request::get(path).body(Vec::new());
-    // Parse mutating webhooks as validating ones, because both kinds have the fields that we read.
-    let list: ObjectList<ValidatingWebhookConfiguration> =
-        client.request(request.map_err(kube::Error::HttpError)?).await?;
-    let webhooks = list.items.into_iter().filter_map(|item| item.webhooks);
-    Ok(webhooks.flatten().filter(sees_leases))
-}
-
 fn sees_leases(webhook: &ValidatingWebhook) -> bool {
-    let has = |list: &Option<Vec<String>>, names: &[&str]| {
-        list.iter().flatten().any(|item| names.contains(&item.as_str()))
-    };
     webhook.rules.iter().flatten().any(|rule| {
-        has(&rule.api_groups, &["*", "coordination.k8s.io"])
-            && has(&rule.resources, &["*", "*/*", "leases"])
-            && has(&rule.operations, &["*", "CREATE", "UPDATE"])
+        covers(rule.api_groups.as_ref(), &[GROUP])
+            && covers(rule.resources.as_ref(), &["*/*", "leases"])
+            && covers(rule.operations.as_ref(), &["CREATE", "UPDATE"])
     })
 }
 
 fn judge(webhook: &ValidatingWebhook, kind: &str, ttl: Ttl) -> Finding {
     let text = format!("the {kind} webhook {} is called for each renewal", webhook.name);
     let advice = "Exclude leases.coordination.k8s.io from its rules";
-    let limit = Duration::from_secs(
-        webhook
-            .timeout_seconds
-            .and_then(|limit| limit.try_into().ok())
-            .unwrap_or(10),
-    );
+    let limit = Duration::from_secs(webhook.timeout_seconds.unwrap_or(10).unsigned_abs().into());
     let may_refuse = webhook.failure_policy.as_deref() != Some("Ignore");
     // A leader renews after a third of the TTL, and needs time for a second try.
     let is_slow = limit > ttl.as_duration() / 4;

@@ -17,7 +17,7 @@ use crate::{
     },
 };
 
-const GROUP: &str = "coordination.k8s.io";
+pub(super) const GROUP: &str = "coordination.k8s.io";
 
 /// The verbs to check on Leases. `judge` relies on the optional ones, `list` and `watch`, being last.
 const VERBS: [&str; 5] = ["get", "create", "update", "list", "watch"];
@@ -53,20 +53,11 @@ impl Permissions<'_> {
         let review = Api::all(self.user.clone())
             .create(&PostParams::default(), &review)
             .await;
-        let rules = review
-            .ok()
-            .and_then(|review| review.status)
-            .unwrap_or_default()
-            .resource_rules;
-        let has = |list: Option<&Vec<String>>, wanted: &str| {
-            list.into_iter()
-                .flatten()
-                .any(|item| item == wanted || item == "*")
-        };
-        let rules = rules.into_iter().filter(|rule| {
-            has(rule.api_groups.as_ref(), GROUP)
-                && has(rule.resources.as_ref(), "leases")
-                && has(Some(&rule.verbs), "update")
+        let status = review.ok().and_then(|review| review.status).unwrap_or_default();
+        let rules = status.resource_rules.into_iter().filter(|rule| {
+            covers(rule.api_groups.as_ref(), &[GROUP])
+                && covers(rule.resources.as_ref(), &["leases"])
+                && covers(Some(&rule.verbs), &["update"])
         });
         let names: BTreeSet<_> = rules
             .flat_map(|rule| rule.resource_names.unwrap_or_default())
@@ -94,7 +85,7 @@ impl Permissions<'_> {
 
     /// Renews the Lease, or creates it if it is missing, in a dry run. A quota, a policy or a webhook may refuse what the permissions allow.
     async fn dry_run(&self, name: Option<&str>) -> kube::Result<()> {
-        let leases = self.leases();
+        let leases = Api::<Lease>::namespaced(self.user.clone(), &self.streams.namespace);
         let dry_run = PostParams {
             dry_run: true,
             ..PostParams::default()
@@ -122,10 +113,11 @@ impl Permissions<'_> {
             namespace: &self.streams.namespace,
         }
     }
+}
 
-    fn leases(&self) -> Api<Lease> {
-        Api::namespaced(self.user.clone(), &self.streams.namespace)
-    }
+/// Whether a list in a rule has one of these names, or a wildcard.
+pub(super) fn covers(list: Option<&Vec<String>>, names: &[&str]) -> bool {
+    list.is_some_and(|list| list.iter().any(|item| item == "*" || names.contains(&&**item)))
 }
 
 /// A conflict is no problem: it shows that a replica has just written the Lease.

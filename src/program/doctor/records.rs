@@ -40,14 +40,8 @@ pub(super) async fn check(store: Arc<dyn Admin>, only: Option<&StreamName>, ttl:
              own clocks. Synchronize the clock, for example with chrony"
         )));
     }
-    let request = async || {
-        store
-            .now()
-            .await
-            .map(drop)
-            .map_err(|error| unreachable(&error, UNREACHABLE))
-    };
-    findings.push(latency("the store", ttl, request).await);
+    let request = async || store.now().await.map(drop);
+    findings.push(latency("the store", UNREACHABLE, ttl, request).await);
     findings.extend(store.check().await);
     let selection = Selection {
         stream: only.cloned(),

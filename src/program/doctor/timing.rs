@@ -40,8 +40,9 @@ pub(super) fn unreachable(problem: &LockError, advice: &str) -> String {
 
 pub(super) async fn latency(
     server: &str,
+    advice: &str,
     ttl: Ttl,
-    request: impl AsyncFn() -> Result<(), String>,
+    request: impl AsyncFn() -> Result<(), LockError>,
 ) -> Finding {
     let mut slowest = Duration::ZERO;
     let mut failures = Vec::new();
@@ -52,10 +53,8 @@ pub(super) async fn latency(
     }
     if let Some(error) = failures.last() {
         let kind = if failures.len() == SAMPLES { Fix } else { Hint };
-        return kind(format!(
-            "{} of {SAMPLES} requests failed: {error}",
-            failures.len()
-        ));
+        let (count, problem) = (failures.len(), unreachable(error, advice));
+        return kind(format!("{count} of {SAMPLES} requests failed: {problem}"));
     }
     let needed = slowest * REPLIES;
     if needed <= ttl.as_duration() {
