@@ -8,7 +8,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use k8s_openapi::api::{
-    authentication::v1::{TokenReview, TokenReviewSpec, UserInfo},
+    authentication::v1::TokenReview,
     authorization::v1::{NonResourceAttributes, SubjectAccessReview, SubjectAccessReviewSpec},
 };
 use kube::{Api, Client, api::PostParams};
@@ -20,23 +20,16 @@ pub(super) async fn check(State(client): State<Client>, request: Request, next: 
     let Some(token) = bearer_token(request.headers()) else {
         return (StatusCode::UNAUTHORIZED, "send a bearer token\n").into_response();
     };
-    let allowed = async {
-        match user(client.clone(), token).await? {
-            Some(user) => may_get(client, user, path).await.map(Some),
-            None => Ok(None),
-        }
-    };
-    match allowed.await {
+    match review(client, token, path).await {
         Ok(Some(true)) => next.run(request).await,
         Ok(Some(false)) => {
             let text = format!("missing permission: get on the nonResourceURL {path}\n");
             (StatusCode::FORBIDDEN, text).into_response()
         }
-        Ok(None) => (
-            StatusCode::UNAUTHORIZED,
-            "the API server does not accept this token\n",
-        )
-            .into_response(),
+        Ok(None) => {
+            let text = "the API server does not accept this token\n";
+            (StatusCode::UNAUTHORIZED, text).into_response()
+        }
         Err(error) => {
             // Log the error, but keep it out of the reply, because the client may be anybody.
             let error = chain(&error);
@@ -54,21 +47,17 @@ pub(crate) fn bearer_token(headers: &HeaderMap) -> Option<&str> {
         .strip_prefix("Bearer ")
 }
 
-async fn user(client: Client, token: &str) -> kube::Result<Option<UserInfo>> {
-    let review = TokenReview {
-        spec: TokenReviewSpec {
-            token: Some(token.to_owned()),
-            ..TokenReviewSpec::default()
-        },
-        ..TokenReview::default()
+/// Whether the token's user may get `path`. `None` if the API server does not accept the token.
+async fn review(client: Client, token: &str, path: &str) -> kube::Result<Option<bool>> {
+    let params = PostParams::default();
+    let mut who = TokenReview::default();
+    who.spec.token = Some(token.to_owned());
+    let status = Api::all(client.clone()).create(&params, &who).await?.status;
+    let status = status.filter(|status| status.authenticated == Some(true));
+    let Some(user) = status.and_then(|status| status.user) else {
+        return Ok(None);
     };
-    let review = Api::all(client).create(&PostParams::default(), &review).await?;
-    let status = review.status.filter(|status| status.authenticated == Some(true));
-    Ok(status.and_then(|status| status.user))
-}
-
-async fn may_get(client: Client, user: UserInfo, path: &str) -> kube::Result<bool> {
-    let review = SubjectAccessReview {
+    let access = SubjectAccessReview {
         spec: SubjectAccessReviewSpec {
             user: user.username,
             uid: user.uid,
@@ -82,6 +71,6 @@ async fn may_get(client: Client, user: UserInfo, path: &str) -> kube::Result<boo
         },
         ..SubjectAccessReview::default()
     };
-    let review = Api::all(client).create(&PostParams::default(), &review).await?;
-    Ok(review.status.is_some_and(|status| status.allowed))
+    let status = Api::all(client).create(&params, &access).await?.status;
+    Ok(Some(status.is_some_and(|status| status.allowed)))
 }
