@@ -182,6 +182,10 @@ impl Args {
             self.restart || !self.spread,
             "--spread (LEASEWARDEN_SPREAD) needs --restart, because it stops the command whenever the stream moves"
         );
+        ensure!(
+            self.watchdog.is_some() || self.probe.is_none(),
+            "--probe (LEASEWARDEN_PROBE) needs --watchdog, which says how long the probe may fail. Add, for example, --watchdog 1m"
+        );
         Ok(())
     }
 

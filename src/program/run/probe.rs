@@ -29,10 +29,7 @@ pub(super) struct Probe {
 }
 
 impl Probe {
-    pub(super) fn new(url: &str, watchdog: Option<Duration>, is_eager: bool) -> anyhow::Result<Self> {
-        let watchdog = watchdog.context(
-            "--probe (LEASEWARDEN_PROBE) needs --watchdog, which says how long the probe may fail. Add, for example, --watchdog 1m",
-        )?;
+    pub(super) fn new(url: &str, watchdog: Duration, is_eager: bool) -> anyhow::Result<Self> {
         let url = parse(url.trim()).context(
             "--probe (LEASEWARDEN_PROBE) must be a URL that begins with http:// or https://, such as http://localhost:8080/healthz",
         )?;
@@ -117,7 +114,7 @@ mod tests {
                 Some("Basic bWU6YUBi"),
             ),
         ] {
-            let probe = Probe::new(text, Some(PAUSE_MAX), false).unwrap();
+            let probe = Probe::new(text, PAUSE_MAX, false).unwrap();
             let request = probe.client.get(probe.url).build().unwrap();
             assert_eq!(request.url().as_str(), url);
             let authorization = request.headers().get("authorization");

@@ -55,11 +55,10 @@ pub(crate) fn run(args: &Args) -> ExitCode {
 
 fn start(args: &Args) -> anyhow::Result<u8> {
     args.check().map_err(usage)?;
-    let probe = args
-        .probe
-        .as_deref()
-        .map(|url| Probe::new(url, args.watchdog, args.label_leader));
-    let probe = probe.transpose().map_err(usage)?;
+    let probe = match (&args.probe, args.watchdog) {
+        (Some(url), Some(watchdog)) => Some(Probe::new(url, watchdog, args.label_leader).map_err(usage)?),
+        _ => None,
+    };
     let signals = Signals::listen()?;
     start_log(&args.log)?;
     block_on(async {
