@@ -38,21 +38,11 @@ pub(crate) fn block_on_threads<T>(command: impl Future<Output = anyhow::Result<T
 }
 
 /// Completes after SIGTERM or SIGINT. From this call on, they no longer end the process.
-#[cfg(unix)]
 pub(crate) fn stop_signal() -> io::Result<impl Future<Output = ()> + Send> {
     let signal = crate::election::named_stop_signal()?;
     Ok(async move {
         let name = signal.await;
         tracing::info!(target: targets::CLI_OPERATOR, signal = name, "stopping");
-    })
-}
-
-/// Completes after Ctrl-C. Unlike the library's listener, this does not handle the shutdown event of Windows.
-#[cfg(not(unix))]
-pub(crate) fn stop_signal() -> io::Result<impl Future<Output = ()> + Send> {
-    Ok(async {
-        let _ = tokio::signal::ctrl_c().await;
-        tracing::info!(target: targets::CLI_OPERATOR, "stopping");
     })
 }
 
