@@ -137,7 +137,7 @@ impl LeaderElector {
         let (leader_sender, leader) = leader::channel(&runtime);
         let mut elector = self.clone();
         let outage_tracker = Arc::<OutageTracker>::default();
-        elector.shared.election = Some((leader_sender.clone(), Arc::clone(&outage_tracker)));
+        elector.shared.observers = vec![Arc::new(leader_sender.clone()), outage_tracker.clone()];
         let coordinator = LeaderElectionCoordinator::new(elector);
         let state = watch::Sender::<State>::default();
         let publish = state.clone();

@@ -62,6 +62,7 @@ pub struct LeaderElectionCoordinator {
     /// Keep this field first, so that it is dropped first. Otherwise, the probe thread would drop the user's work, outside the user's runtime.
     probes: Probes,
     elector: Arc<LeaderElector>,
+    liveness: Option<Arc<Liveness>>,
     streams: Arc<Mutex<Registry>>,
     /// The runs of unregistered streams, until they have stopped. A shutdown waits for them, and so does a new stream of the same name.
     leaving: Arc<Mutex<BTreeMap<StreamName, Run>>>,
@@ -128,11 +129,13 @@ impl LeaderElectionCoordinator {
         // Do not share this state with other clones of the elector: a shutdown must affect only this coordinator's releases.
         elector.shared.releases = Arc::default();
         let ttl = elector.settings.ttl.as_duration();
-        elector.shared.liveness = elector
-            .settings
-            .watchdog
-            .map(|watchdog| Arc::new(Liveness::new(watchdog, ttl)));
+        let watchdog = elector.settings.watchdog;
+        let liveness = watchdog.map(|watchdog| Arc::new(Liveness::new(watchdog, ttl)));
+        if let Some(liveness) = liveness.clone() {
+            elector.shared.observers.push(liveness);
+        }
         Self {
+            liveness,
             elector: Arc::new(elector.with_placement()),
             streams: Arc::default(),
             leaving: Arc::default(),
@@ -202,6 +205,7 @@ impl LeaderElectionCoordinator {
             mode,
             work: Box::new(move |leadership| Box::pin(work(leadership))),
             elector: Arc::clone(&self.elector),
+            liveness: self.liveness.clone(),
             shutdown: Arc::clone(&streams.shutdown),
             status: watch::Sender::new(status),
         });

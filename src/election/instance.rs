@@ -18,7 +18,7 @@ use std::{
     time::Duration,
 };
 
-use futures_util::future::join;
+use futures_util::future::join_all;
 use tokio::{
     sync::{oneshot, watch},
     time::Instant,
@@ -29,7 +29,6 @@ use self::hold::{Extension, Hold};
 use super::{
     call::{Call, Kind},
     events::ElectionEvent,
-    leader::publish_holder,
     leadership::Leadership,
     schedule::clamp_backoff,
     settings::Settings,
@@ -196,12 +195,12 @@ impl Instance {
         tokio::select! {
             biased;
             () = elected.closed() => {}
-            () = self.observe_for_election() => {}
+            () = self.let_observers_watch() => {}
             answer = self.acquire(seat, &mut may_hold) => match answer {
                 Ok(grant) => {
                     let (leadership, state) = self.begin(grant);
-                    if let Some(liveness) = &self.shared.liveness {
-                        liveness.watch(&leadership);
+                    for observer in &self.shared.observers {
+                        observer.elected(&leadership);
                     }
                     let stop = Arc::clone(leadership.stop());
                     let work = Arc::clone(leadership.work());
@@ -233,17 +232,10 @@ impl Instance {
         None
     }
 
-    /// Tells an `Election` about the holder and about outages, while this instance stands by. Never completes.
-    async fn observe_for_election(&self) {
-        if let Some((leader, outage_tracker)) = &self.shared.election {
-            let Settings { locks, name, .. } = &self.settings;
-            // Boxed, to keep the futures of other standbys small.
-            Box::pin(join(
-                publish_holder(leader, &**locks, &self.stream, name),
-                outage_tracker.follow_watch(&**locks),
-            ))
-            .await;
-        }
+    /// Runs what the observers do while this instance stands by. Never completes.
+    async fn let_observers_watch(&self) {
+        let observers = self.shared.observers.iter();
+        join_all(observers.map(|observer| observer.standing_by(&self.settings, &self.stream))).await;
         pending::<()>().await;
     }
 
@@ -283,10 +275,10 @@ impl Instance {
         }
     }
 
-    /// Passes the result of a request to the outage tracker and the event callback.
+    /// Passes the result of a request to the observers and the event callback.
     fn report_request(&self, operation: Operation, began: Instant, error: Option<&LockError>) {
-        if let Some((_, outage_tracker)) = &self.shared.election {
-            outage_tracker.record(operation, began, error);
+        for observer in &self.shared.observers {
+            observer.requested(operation, began, error);
         }
         self.settings.listener.notify(|| ElectionEvent::Request {
             stream: self.stream.clone(),

@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use tokio::{runtime::Handle, sync::watch, task::spawn_blocking, time::sleep};
 
-use crate::lock::{LockService, StreamName, backend_of, pause_reason, replica_name};
+use super::{observer::Observer, settings::Settings};
+use crate::lock::{StreamName, backend_of, pause_reason, replica_name};
 
 const POLL: Duration = Duration::from_secs(1);
 
@@ -59,13 +61,15 @@ impl Drop for LeaderGuard<'_> {
     }
 }
 
-/// Publishes the holder of the lock for `Election::leader`. `own_name` is the name of this process. Never completes.
-pub(super) async fn publish_holder(
-    leader: &watch::Sender<Leader>,
-    locks: &dyn LockService,
-    stream: &StreamName,
-    own_name: &str,
-) {
+impl Observer for watch::Sender<Leader> {
+    fn standing_by<'a>(&'a self, settings: &'a Settings, stream: &'a StreamName) -> BoxFuture<'a, ()> {
+        Box::pin(publish_holder(self, settings, stream))
+    }
+}
+
+/// Publishes the holder of the lock for `Election::leader`. Never completes.
+async fn publish_holder(leader: &watch::Sender<Leader>, settings: &Settings, stream: &StreamName) {
+    let locks = &*settings.locks;
     let shown = LeaderGuard(leader);
     let show = |holder: Option<&str>| {
         let name = holder
@@ -73,7 +77,7 @@ pub(super) async fn publish_holder(
             .map(replica_name);
         // The holder has our own name before the work begins, after a loss, and after a restart of the container. Hide that
         // name, because this process would otherwise forward requests to itself.
-        let other = name.filter(|name| *name != own_name);
+        let other = name.filter(|name| *name != settings.name);
         shown.set(other.map_or(Leader::Unknown, |name| Leader::Other(name.to_owned())));
     };
     if let Some(store) = backend_of(locks) {

@@ -5,7 +5,10 @@
 
 use std::{collections::HashMap, sync::Mutex, time::Duration};
 
-use super::leadership::{Leadership, WeakLeadership};
+use super::{
+    leadership::{Leadership, WeakLeadership},
+    observer::Observer,
+};
 use crate::{lock::StreamName, support::mutex::lock};
 
 /// Tracks a coordinator's leaderships for the liveness probe. Only a coordinator with a watchdog has one.
@@ -25,10 +28,6 @@ impl Liveness {
         }
     }
 
-    pub(super) fn watch(&self, leadership: &Leadership) {
-        lock(&self.leaderships).insert(leadership.stream().clone(), leadership.downgrade());
-    }
-
     pub(super) fn forget(&self, stream: &StreamName) {
         lock(&self.leaderships).remove(stream);
     }
@@ -44,5 +43,11 @@ impl Liveness {
             .values()
             .filter_map(WeakLeadership::upgrade)
             .any(is_stuck)
+    }
+}
+
+impl Observer for Liveness {
+    fn elected(&self, leadership: &Leadership) {
+        lock(&self.leaderships).insert(leadership.stream().clone(), leadership.downgrade());
     }
 }

@@ -34,6 +34,7 @@ mod instance;
 mod leader;
 mod leadership;
 mod liveness;
+mod observer;
 mod outage;
 mod permissions;
 mod predecessors;

@@ -3,11 +3,13 @@
 
 use std::{sync::Mutex, time::Duration};
 
+use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use super::{observer::Observer, settings::Settings};
 use crate::{
-    lock::{LockError, LockService, Operation, backend_of},
+    lock::{LockError, LockService, Operation, StreamName, backend_of},
     support::mutex::lock,
 };
 
@@ -30,20 +32,6 @@ impl OutageTracker {
         lock(&self.recovery).clone()
     }
 
-    pub(super) fn record(&self, operation: Operation, began: Instant, error: Option<&LockError>) {
-        match (operation, error) {
-            (_, Some(error)) if !error.is_definite() => self.failed(began),
-            (Operation::Acquire, _) => self.reached(),
-            (Operation::Renew, None) => *lock(&self.failing_since) = None,
-            _ => {}
-        }
-        // After an error, this process starts as a standby. After a grant, `mark_role_known` first waits until the term is
-        // published.
-        if error.is_some() {
-            self.role_known.cancel();
-        }
-    }
-
     fn failed(&self, since: Instant) {
         // A request may fail after the outage in which it was sent has ended. Do not count that outage again.
         let since = lock(&self.last_reached).map_or(since, |reached| reached.max(since));
@@ -60,7 +48,7 @@ impl OutageTracker {
 
     /// Records the failures of the store's watch. A standby on Leases sends no request while the lock is held, so only the watch
     /// notices a short outage.
-    pub(super) async fn follow_watch(&self, locks: &dyn LockService) {
+    async fn follow_watch(&self, locks: &dyn LockService) {
         let Some(store) = backend_of(locks) else { return };
         let mut down_since = store.watch_down_since();
         while let Ok(Some(since)) = down_since.wait_for(Option::is_some).await.map(|since| *since) {
@@ -69,6 +57,26 @@ impl OutageTracker {
                 break;
             }
             self.reached();
+        }
+    }
+}
+
+impl Observer for OutageTracker {
+    fn standing_by<'a>(&'a self, settings: &'a Settings, _: &'a StreamName) -> BoxFuture<'a, ()> {
+        Box::pin(self.follow_watch(&*settings.locks))
+    }
+
+    fn requested(&self, operation: Operation, began: Instant, error: Option<&LockError>) {
+        match (operation, error) {
+            (_, Some(error)) if !error.is_definite() => self.failed(began),
+            (Operation::Acquire, _) => self.reached(),
+            (Operation::Renew, None) => *lock(&self.failing_since) = None,
+            _ => {}
+        }
+        // After an error, this process starts as a standby. After a grant, `mark_role_known` first waits until the term is
+        // published.
+        if error.is_some() {
+            self.role_known.cancel();
         }
     }
 }

@@ -9,12 +9,10 @@ use std::{
     time::Duration,
 };
 
-use tokio::{sync::watch, time::Instant};
+use tokio::time::Instant;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use super::{
-    leader::Leader, liveness::Liveness, outage::OutageTracker, queue::Queues, warnings::RetryWarnings,
-};
+use super::{observer::Observer, queue::Queues, warnings::RetryWarnings};
 use crate::{
     lock::{Denial, LockError, Moment, StreamName},
     placement::Replica,
@@ -29,9 +27,7 @@ pub(crate) struct Shared {
     pub(crate) releases: Arc<Releases>,
     /// This process's membership in `placement`.
     pub(crate) replica: Option<Arc<Replica>>,
-    pub(super) liveness: Option<Arc<Liveness>>,
-    /// Set only for an `Election`: the channel in which a standby publishes the holder, and the tracker that restarts a controller.
-    pub(super) election: Option<(watch::Sender<Leader>, Arc<OutageTracker>)>,
+    pub(super) observers: Vec<Arc<dyn Observer>>,
 }
 
 /// Work has stalled in this process, and may hang here again. So standbys elsewhere get a head start for its stream.

@@ -15,8 +15,8 @@ use tokio::{
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use super::{
-    call::Call, elector::LeaderElector, leadership::Leadership, shutdown::Shutdown, stop::StopReason,
-    validity::LeadershipLost,
+    call::Call, elector::LeaderElector, leadership::Leadership, liveness::Liveness, shutdown::Shutdown,
+    stop::StopReason, validity::LeadershipLost,
 };
 use crate::{
     lock::{FencingToken, LockError, StreamName},
@@ -104,6 +104,7 @@ pub(super) struct RegisteredStream {
     pub(super) mode: DeploymentMode,
     pub(super) work: Work,
     pub(super) elector: Arc<LeaderElector>,
+    pub(super) liveness: Option<Arc<Liveness>>,
     pub(super) shutdown: Arc<Shutdown>,
     pub(super) status: watch::Sender<StreamStatus>,
 }
@@ -158,7 +159,7 @@ impl RegisteredStream {
     }
 
     fn forget_leadership(&self) {
-        if let Some(liveness) = &self.elector.shared.liveness {
+        if let Some(liveness) = &self.liveness {
             liveness.forget(&self.name);
         }
     }

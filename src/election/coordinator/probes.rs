@@ -85,7 +85,7 @@ impl LeaderElectionCoordinator {
     fn health(&self) -> Health {
         Health {
             streams: Arc::clone(&self.streams),
-            liveness: self.elector.shared.liveness.clone(),
+            liveness: self.liveness.clone(),
             has_controller_failed: Arc::clone(&self.probes.has_controller_failed),
         }
     }
