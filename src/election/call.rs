@@ -6,23 +6,33 @@ use tokio::time::Instant;
 
 use crate::lock::LastError;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Kind {
-    /// The work may run until it is asked to stop.
-    Lead,
-    /// A service in a process that will soon exit. Other replicas get a head start whenever the lock becomes free.
-    LeadLast,
-    /// A call of `try_lead`. Its work counts as a job, so a release without an outcome is reported as finished.
-    TryLead,
-    /// A job or a plain lock of `serve`. Spreading neither moves nor counts such work, and a transfer or a pause lets it finish.
-    Finite,
-    /// A job in a process that will soon exit. Other replicas get a head start before the first request.
-    FiniteLast,
+/// What a caller does under its lock.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum WorkKind {
+    /// Work that runs until it is asked to stop.
+    #[default]
+    Service,
+    /// Work that ends by itself, and that the other replicas skip. A release without an outcome is reported as finished.
+    Job,
+    /// Code under a plain lock.
+    Lock,
+    /// A job or a plain lock inside other work of a client. The outer work cannot finish without it, so a stopping `serve` still grants it.
+    Nested,
+}
+
+impl WorkKind {
+    /// Whether the work ends by itself. Spreading neither moves nor counts such work, and a transfer or a pause lets it finish.
+    pub(crate) fn is_finite(self) -> bool {
+        self != Self::Service
+    }
 }
 
 #[derive(Debug, Clone)]
 pub(crate) struct Call {
-    pub(crate) kind: Kind,
+    pub(crate) kind: WorkKind,
+    /// Whether this process will soon exit. Other replicas then get a head start: on a job before the first request, and on a
+    /// service whenever the lock becomes free.
+    pub(crate) is_leaving: bool,
     pub(crate) began: Instant,
     /// How long to wait while another instance holds the lock. Then the call fails with `LockError::Held`.
     pub(super) wait: Duration,
@@ -39,7 +49,8 @@ pub(crate) struct Call {
 impl Default for Call {
     fn default() -> Self {
         Self {
-            kind: Kind::Lead,
+            kind: WorkKind::Service,
+            is_leaving: false,
             began: Instant::now(),
             wait: Duration::MAX,
             store_timeout: Duration::MAX,
@@ -57,9 +68,5 @@ impl Call {
             store_timeout,
             ..Self::default()
         }
-    }
-
-    pub(super) fn is_finite(&self) -> bool {
-        matches!(self.kind, Kind::Finite | Kind::FiniteLast)
     }
 }

@@ -9,7 +9,7 @@ use tokio::{sync::oneshot, time::timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    call::{Call, Kind},
+    call::{Call, WorkKind},
     events::{ElectionEvent, Listener},
     instance::{Answer, Instance},
     leadership::Leadership,
@@ -200,7 +200,7 @@ impl LeaderElector {
     /// ```
     pub async fn try_lead(&self, stream: impl AsRef<str>) -> Result<Leadership, LockError> {
         let call = Call {
-            kind: Kind::TryLead,
+            kind: WorkKind::Job,
             wait: Duration::ZERO,
             ..Call::default()
         };

@@ -27,7 +27,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::hold::{Extension, Hold};
 use super::{
-    call::{Call, Kind},
+    call::{Call, WorkKind},
     events::ElectionEvent,
     leadership::Leadership,
     schedule::clamp_backoff,
@@ -112,7 +112,7 @@ impl Instance {
             .shared
             .replica
             .as_ref()
-            .map(|replica| replica.seat(&self.stream, self.call.is_finite()));
+            .map(|replica| replica.seat(&self.stream, self.call.kind.is_finite()));
         let Elected {
             state,
             stop,
@@ -144,7 +144,7 @@ impl Instance {
         };
         // After a move, leave no minimum hold, because it would keep the next leader waiting. The exception is a job that has run to its
         // end, which must not run again.
-        let is_complete = self.call.is_finite() && hold.report.outcome == Some(Outcome::Finished);
+        let is_complete = self.call.kind.is_finite() && hold.report.outcome == Some(Outcome::Finished);
         if work.has_begun() && (is_complete || !stop.has(StopReason::Moved)) && self.clock().now() < hold.end
         {
             let reason = state.borrow().why_lost(&self.stream).reason;
@@ -165,7 +165,7 @@ impl Instance {
 
     /// How the work has ended, now that the last clone of the [`Leadership`] is gone.
     fn last_report(&self, work: &Work, stop: &Stop, was_lost: bool) -> WorkReport {
-        let is_job = self.call.kind == Kind::TryLead || !self.settings.min_hold.is_zero();
+        let is_job = self.call.kind == WorkKind::Job || !self.settings.min_hold.is_zero();
         let ending = if stop.has(StopReason::Moved) || stop.has(StopReason::Shutdown) {
             Ending::Stopped
         } else if was_lost {

@@ -52,7 +52,7 @@ mod validity;
 mod warnings;
 mod work;
 
-pub(crate) use call::{Call, Kind as CallKind};
+pub(crate) use call::{Call, WorkKind};
 pub use campaign::{ControllerError, Election};
 pub use coordinator::{CoordinatorError, LeaderElectionCoordinator, Unfinished};
 pub use elector::LeaderElector;

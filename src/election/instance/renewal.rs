@@ -156,7 +156,7 @@ impl Instance {
         let now = self.clock().now();
         let ttl = self.settings.ttl;
         let mut report = work.report(now, self.settings.watchdog);
-        let ignores_stop = !self.call.is_finite()
+        let ignores_stop = !self.call.kind.is_finite()
             && work.ignores_stop(now, ttl.as_duration(), self.settings.watchdog.is_some());
         if ignores_stop {
             report.has_recovered = false;

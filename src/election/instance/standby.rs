@@ -10,7 +10,7 @@ use tokio::{
 use super::Instance;
 use crate::{
     election::{
-        call::Kind,
+        call::WorkKind,
         queue::{Waiter, YIELD},
         schedule::{clamp_backoff, last_try},
         shared::Stall,
@@ -48,7 +48,7 @@ impl Instance {
         if self.call.wait.is_zero() && !self.settings.min_hold.is_zero() {
             store_timeout = store_timeout.min((self.settings.min_hold / 2).max(JOB_RETRY_MIN));
         }
-        if self.call.kind == Kind::FiniteLast {
+        if self.call.is_leaving && self.call.kind.is_finite() {
             self.give_head_start().await;
             // The head start counts towards the call's limits.
             store_timeout = store_timeout.saturating_sub(YIELD.saturating_sub(self.call.wait));
@@ -117,7 +117,7 @@ impl Instance {
         if has_asked {
             self.wait_for_hold_on_record().await;
         }
-        if self.call.kind == Kind::LeadLast && has_asked {
+        if self.call.is_leaving && !self.call.kind.is_finite() && has_asked {
             self.give_head_start().await;
         }
         let stall = lock(&self.shared.stalls).get(&self.stream).cloned();
@@ -180,10 +180,11 @@ impl Instance {
         let last_error = self.call.last_error.clone().unwrap_or_default();
         let mut action_required_since = None;
         let mut failures = 0;
+        let tries_once = self.call.kind == WorkKind::Job && self.call.wait.is_zero();
+        let may_wait = !tries_once && retry_until == Moment::NEVER;
         let tries = async {
             loop {
                 let asked = Instant::now();
-                let may_wait = self.call.kind != Kind::TryLead && retry_until == Moment::NEVER;
                 let answer = self.acquire_once(may_wait, may_hold).await;
                 self.report_request(Operation::Acquire, asked, answer.as_ref().err());
                 last_error.record(answer.as_ref().err(), asked.elapsed());

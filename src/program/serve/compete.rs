@@ -9,7 +9,6 @@ use tokio::{
 
 use super::{
     app::App,
-    kind::Kind,
     lead::{Client, Line},
     options::Options,
     problem::Problem,
@@ -17,7 +16,7 @@ use super::{
 };
 use crate::{
     Leadership, LockError, StreamName,
-    election::{Call, CallKind},
+    election::{Call, WorkKind},
     lock::LastError,
     program::targets,
     support::log::emit,
@@ -37,17 +36,18 @@ impl App {
         let began = Instant::now();
         let last_error = Arc::<LastError>::default();
         let mut keepalives = pin!(self.send_keepalives(options, client, &last_error));
-        if options.kind == Kind::Service {
+        if options.kind == WorkKind::Service {
             select! {
                 biased;
                 () = &mut keepalives => return Err(Problem::stopping()),
                 may_label = self.may_label.wait(options.wait) => may_label?,
             }
         }
-        let (elector, kind) = match options.kind {
-            Kind::Service if self.shutdown.has_begun() => (&self.late_elector, CallKind::LeadLast),
-            Kind::Service => (&self.elector, CallKind::Lead),
-            Kind::Job | Kind::Lock | Kind::Nested => (&self.elector, CallKind::Finite),
+        let is_late_service = options.kind == WorkKind::Service && self.shutdown.has_begun();
+        let elector = if is_late_service {
+            &self.late_elector
+        } else {
+            &self.elector
         };
         let mut elector = elector.clone().ttl(options.ttl).min_hold(options.min_hold);
         if let Some(watchdog) = options.watchdog {
@@ -71,8 +71,9 @@ impl App {
             )
         });
         let yields =
-            self.shutdown.has_begun() && options.kind == Kind::Job && options.min_hold >= YIELDING_HOLD;
-        call.kind = if yields { CallKind::FiniteLast } else { kind };
+            self.shutdown.has_begun() && options.kind == WorkKind::Job && options.min_hold >= YIELDING_HOLD;
+        call.kind = options.kind;
+        call.is_leaving = is_late_service || yields;
         call.reports = options.has_reports();
         call.is_for_client = true;
         call.last_error = Some(Arc::clone(&last_error));
@@ -93,7 +94,7 @@ impl App {
                 () = client.left() => return,
                 () = self.shutdown.admission_closed(options.kind) => return,
                 () = sleep(options.keepalive_interval()) => {
-                    let denial = self.may_label.denial().filter(|_| options.kind == Kind::Service);
+                    let denial = self.may_label.denial().filter(|_| options.kind == WorkKind::Service);
                     let detail = last_error.get().or(denial).map(|error| error.to_string());
                     client.lines.send_replace(Line::Waiting { detail });
                 }

@@ -22,14 +22,17 @@ use super::{
     app::{App, ClientLock},
     held::{Activity, ClientTerm, Grant, millis},
     json::{Post, choice},
-    kind::Kind,
     options::{Lead, Options},
     problem::{Code, Problem},
     session::{self, SessionName},
     shutdown::STEP_TIMEOUT,
     work::{ClientWork, Reports},
 };
-use crate::{Leadership, StreamName, election::Ending, lock::Moment};
+use crate::{
+    Leadership, StreamName,
+    election::{Ending, WorkKind},
+    lock::Moment,
+};
 
 /// A shutdown does not wait for a release that is due later than this. An immediate renewal then reports the outcome, because the release
 /// may never be sent.
@@ -108,7 +111,7 @@ pub(super) async fn lead(State(app): State<Arc<App>>, post: Post<Lead>) -> Resul
     let (asked, stream, headers) = (app.now(), post.stream, &post.headers);
     let (reports, kind) = (
         Reports::of(headers)?,
-        choice(headers, Kind::HEADER, &Kind::VALUES)?,
+        choice(headers, WorkKind::HEADER, &WorkKind::VALUES)?,
     );
     let session = SessionName::of(headers)?;
     let options = Options::new(&post.body, reports, kind, session.is_some())?;
@@ -211,7 +214,7 @@ impl App {
             token: leadership.token(),
             began: self.now(),
             reports: options.reports,
-            is_service: options.kind == Kind::Service,
+            is_service: options.kind == WorkKind::Service,
         };
         let (_work_guard, asked_to_stop) = self.shutdown.begin_work(options);
         let mut asked_to_stop = Box::pin(asked_to_stop.fuse());

@@ -23,7 +23,6 @@ mod expiring;
 mod guard;
 mod held;
 mod json;
-mod kind;
 mod lead;
 mod leader;
 mod locks;

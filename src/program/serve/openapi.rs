@@ -15,12 +15,12 @@ use serde_json::{Map, Value, json};
 use super::{
     app::App,
     json::{Json, Post, StreamPath},
-    kind::Kind,
     lead::{Line, Lines},
     problem::Problem,
     session::SessionName,
     work::{Reports, SKIPPED},
 };
+use crate::election::WorkKind;
 
 /// A type that a route can return.
 pub(super) trait Answer: IntoResponse {
@@ -64,11 +64,11 @@ impl Header {
                 json!({"type": "string", "enum": Reports::VALUES.map(|(value, _)| value)}),
             ),
             Self::Kind => (
-                Kind::HEADER,
+                WorkKind::HEADER,
                 "The kind of your work. A job or a plain lock is not spread. \
                  `nested` is one of these inside other work, which a stopping server still grants. \
                  Default: `job` if you set wait_ms, and otherwise `service`.",
-                json!({"type": "string", "enum": Kind::VALUES.map(|(value, _)| value)}),
+                json!({"type": "string", "enum": WorkKind::VALUES.map(|(value, _)| value)}),
             ),
             Self::Session => (
                 SessionName::HEADER,

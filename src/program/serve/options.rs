@@ -6,8 +6,22 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::{kind::Kind, locks::ttl, problem::Problem, work::Reports};
-use crate::{Ttl, election::check_watchdog};
+use super::{locks::ttl, problem::Problem, work::Reports};
+use crate::{
+    Ttl,
+    election::{WorkKind, check_watchdog},
+};
+
+/// A client names the kind of its work in a header.
+impl WorkKind {
+    pub(super) const HEADER: &str = "Leasewarden-Kind";
+    pub(super) const VALUES: [(&str, Self); 4] = [
+        ("service", Self::Service),
+        ("job", Self::Job),
+        ("lock", Self::Lock),
+        ("nested", Self::Nested),
+    ];
+}
 
 /// Options for leading a stream.
 #[derive(Debug, Deserialize, JsonSchema)]
@@ -34,7 +48,7 @@ pub(super) struct Options {
     pub(super) wait: Option<Duration>,
     pub(super) min_hold: Duration,
     pub(super) reports: Reports,
-    pub(super) kind: Kind,
+    pub(super) kind: WorkKind,
     /// Whether the other replicas skip this run, so that none of them would complete it.
     pub(super) is_job: bool,
     pub(super) has_session: bool,
@@ -44,16 +58,20 @@ impl Options {
     pub(super) fn new(
         lead: &Lead,
         reports: Reports,
-        kind: Option<Kind>,
+        kind: Option<WorkKind>,
         has_session: bool,
     ) -> Result<Self, Problem> {
         let watchdog = time("watchdog_ms", lead.watchdog_ms.as_ref(), "have no watchdog")?;
         let min_hold = time("min_hold_ms", lead.min_hold_ms.as_ref(), "have no minimum hold")?;
         let wait = time("wait_ms", lead.wait_ms.as_ref(), "wait without a limit")?;
         // If the client sends no kind, infer it from the wait. A minimum hold is no hint, because a service can have one too.
-        let guess = if wait.is_some() { Kind::Job } else { Kind::Service };
+        let guess = if wait.is_some() {
+            WorkKind::Job
+        } else {
+            WorkKind::Service
+        };
         let min_hold = min_hold.unwrap_or_default();
-        let is_plain_lock = matches!(kind, Some(Kind::Lock | Kind::Nested)) && min_hold.is_zero();
+        let is_plain_lock = matches!(kind, Some(WorkKind::Lock | WorkKind::Nested)) && min_hold.is_zero();
         if has_session && !(is_plain_lock && reports != Reports::Nothing) {
             return Err(Problem::bad_request(
                 "only a plain lock can have a session. Send the kind `lock` or `nested`, announce an outcome, and leave out min_hold_ms",
@@ -68,7 +86,7 @@ impl Options {
             reports,
             kind: kind.unwrap_or(guess),
             // The guess alone is not enough, because a service may try only once.
-            is_job: kind == Some(Kind::Job) || (kind.unwrap_or(guess).is_finite() && !min_hold.is_zero()),
+            is_job: kind == Some(WorkKind::Job) || (kind.unwrap_or(guess).is_finite() && !min_hold.is_zero()),
         })
     }
 

@@ -12,8 +12,8 @@ use tokio_util::{
     task::{TaskTracker, task_tracker::TaskTrackerToken},
 };
 
-use super::{app::App, kind::Kind, options::Options, problem::Problem};
-use crate::{program::targets, support::log::emit};
+use super::{app::App, options::Options, problem::Problem};
+use crate::{election::WorkKind, program::targets, support::log::emit};
 
 /// How long a shutdown refuses services, and waits for pending releases and for clients of `/acquire`, which it cannot ask to stop. By
 /// default, Kubernetes kills a Pod after 30 s.
@@ -56,31 +56,31 @@ impl Shutdown {
     }
 
     /// The drain that will stop work of this kind, if that work begins now.
-    fn drain_of(&self, kind: Kind) -> &Drain {
+    fn drain_of(&self, kind: WorkKind) -> &Drain {
         match (kind, self.second.get()) {
-            (Kind::Service, Some(second)) => second,
+            (WorkKind::Service, Some(second)) => second,
             _ => &self.first,
         }
     }
 
     /// Registers a `/lead` request. Keep the token until its lock is released.
-    pub(super) fn track(&self, kind: Kind) -> TaskTrackerToken {
+    pub(super) fn track(&self, kind: WorkKind) -> TaskTrackerToken {
         self.drain_of(kind).leads.token()
     }
 
     /// Completes when the server grants no more locks of this kind.
-    pub(super) async fn admission_closed(&self, kind: Kind) {
+    pub(super) async fn admission_closed(&self, kind: WorkKind) {
         match kind {
-            Kind::Service => self.drain_of(kind).requested.cancelled().await,
+            WorkKind::Service => self.drain_of(kind).requested.cancelled().await,
             // Keep granting jobs and plain locks while earlier work runs. That work may need one to finish, and a client cannot mark a
             // request from another thread or process as nested. Work that began after the signal never extends the time in which its own
             // kind is granted. Otherwise a steady flow of requests would keep the server from ever stopping.
-            Kind::Job => self.early_work.wait().await,
-            Kind::Lock => {
+            WorkKind::Job => self.early_work.wait().await,
+            WorkKind::Lock => {
                 self.long_work_ended().await;
                 self.late_services.wait().await;
             }
-            Kind::Nested => self.abandoned.cancelled().await,
+            WorkKind::Nested => self.abandoned.cancelled().await,
         }
     }
 
@@ -89,7 +89,7 @@ impl Shutdown {
         self.late_jobs.wait().await;
     }
 
-    pub(super) fn admit(&self, kind: Kind) -> Result<(), Problem> {
+    pub(super) fn admit(&self, kind: WorkKind) -> Result<(), Problem> {
         match self.admission_closed(kind).now_or_never() {
             Some(()) => Err(Problem::stopping()),
             None => Ok(()),
@@ -117,9 +117,9 @@ impl Shutdown {
             }
         };
         let token = match (options.kind, is_late) {
-            (Kind::Service, _) if self.second.get().is_some() => Some(self.late_services.token()),
+            (WorkKind::Service, _) if self.second.get().is_some() => Some(self.late_services.token()),
             (_, false) => Some(self.early_work.token()),
-            (Kind::Job, true) => Some(self.late_jobs.token()),
+            (WorkKind::Job, true) => Some(self.late_jobs.token()),
             (_, true) => None,
         };
         (token, asked_to_stop)

@@ -1,7 +1,7 @@
 //! A client of `lead` that works for a given time.
 
 use super::*;
-use crate::program::serve::kind::Kind;
+use crate::election::WorkKind;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Work {
@@ -50,9 +50,9 @@ impl Server {
             Request::post(format!("/v1/streams/{stream}/lead")).header(Reports::HEADER, "outcome");
         match work {
             Work::Service | Work::JobWithoutKind => {}
-            Work::Job => request = request.header(Kind::HEADER, "job"),
-            Work::Lock => request = request.header(Kind::HEADER, "lock"),
-            Work::Nested => request = request.header(Kind::HEADER, "nested"),
+            Work::Job => request = request.header(WorkKind::HEADER, "job"),
+            Work::Lock => request = request.header(WorkKind::HEADER, "lock"),
+            Work::Nested => request = request.header(WorkKind::HEADER, "nested"),
             Work::ServiceWithHold => body["min_hold_ms"] = json!(1000),
         }
         if work.is_job() {

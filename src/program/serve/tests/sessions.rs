@@ -2,8 +2,9 @@
 
 use super::*;
 use crate::{
+    election::WorkKind,
     lock::Outcome::{Failed, Finished, Stopped},
-    program::serve::{kind::Kind, session::SessionName},
+    program::serve::session::SessionName,
     support::mutex::lock,
 };
 
@@ -13,7 +14,7 @@ impl Server {
     async fn open(&self, name: &str, kind: &str, body: Value) -> Reply {
         let request = Request::post("/v1/streams/orders/lead")
             .header(Reports::HEADER, "outcome")
-            .header(Kind::HEADER, kind)
+            .header(WorkKind::HEADER, kind)
             .header(SessionName::HEADER, name);
         self.send(request, body).await
     }
