@@ -14,7 +14,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::{observer::Observer, queue::Queues, warnings::RetryWarnings};
 use crate::{
-    lock::{Denial, LockError, Moment, StreamName},
+    lock::{LockError, Moment, StreamName},
     placement::Replica,
     support::mutex::lock,
 };
@@ -40,17 +40,17 @@ pub(super) struct Stall {
     pub(super) forget_at: Moment,
 }
 
-/// How long a shutdown retries releases that get only 401 or 403. `kubectl delete` removes a Role before its Pods have ended, and
+/// How long a shutdown retries releases that the store refuses. `kubectl delete` removes a Role before its Pods have ended, and
 /// without a limit the Pods would retry until they are killed. A binding that is only being replaced is back within this time.
-const DENIAL_TIMEOUT: Duration = Duration::from_secs(5);
+const REFUSAL_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) struct Releases {
     /// Tracks the releases, and the tries to restore a minimum hold.
     pub(crate) in_flight: TaskTracker,
     is_shutting_down: AtomicBool,
-    /// When the current series of denials began, and the latest of them. All streams share it, because a coordinator stops them
-    /// one by one, and separate timeouts would add up.
-    denied: Mutex<Option<(Instant, Denial)>>,
+    /// The first and the latest refusal of the current series. All streams share it, because a coordinator stops them one by one, and
+    /// separate timeouts would add up.
+    refused: Mutex<Option<(Instant, Instant)>>,
 }
 
 impl Default for Releases {
@@ -61,30 +61,30 @@ impl Default for Releases {
         Self {
             in_flight,
             is_shutting_down: AtomicBool::new(false),
-            denied: Mutex::default(),
+            refused: Mutex::default(),
         }
     }
 }
 
 impl Releases {
-    /// Shortens the retries of releases that get 401 or 403, so that a deleted Role does not hold up the exit.
+    /// Shortens the retries of releases that the store refuses, so that a deleted Role does not hold up the exit.
     pub(crate) fn begin_shutdown(&self) {
         self.is_shutting_down.store(true, Relaxed);
     }
 
-    /// Records the result of a try, and returns how much of [`DENIAL_TIMEOUT`] is left. `Duration::MAX` if that limit does not apply.
-    pub(super) fn time_left_after(&self, error: Option<&LockError>, denial: Option<Denial>) -> Duration {
-        if !self.is_shutting_down.load(Relaxed) {
-            return Duration::MAX;
+    /// Records the result of a try, and returns how much of [`REFUSAL_TIMEOUT`] is left. `Duration::MAX` if that limit does not apply.
+    pub(super) fn time_left_after(&self, error: Option<&LockError>) -> Duration {
+        let (mut refused, now) = (lock(&self.refused), Instant::now());
+        match error {
+            Some(LockError::ActionRequired(_)) if self.is_shutting_down.load(Relaxed) => {
+                let first = refused.map_or(now, |(first, _)| first);
+                *refused = Some((first, now));
+                return REFUSAL_TIMEOUT.saturating_sub(now - first);
+            }
+            // After a 401, the API server closes the connection, so other releases get no answer. Only a longer outage ends the series.
+            Some(LockError::Unknown(_)) => _ = refused.take_if(|(_, last)| now - *last >= REFUSAL_TIMEOUT),
+            _ => *refused = None,
         }
-        let mut denied = lock(&self.denied);
-        let denial = match (error, *denied) {
-            // Count a missing answer after a 401 as another 401. The API server closes the connection, so other releases get no answer.
-            (Some(LockError::Unknown(_)), Some((_, Denial::Unauthorized))) => Some(Denial::Unauthorized),
-            _ => error.and(denial),
-        };
-        let since = denied.map_or_else(Instant::now, |(since, _)| since);
-        *denied = denial.map(|denial| (since, denial));
-        denial.map_or(Duration::MAX, |_| DENIAL_TIMEOUT.saturating_sub(since.elapsed()))
+        Duration::MAX
     }
 }

@@ -15,9 +15,7 @@ use super::Role;
 use crate::{
     DeploymentMode, Grant, InstanceId, LeaderElectionCoordinator, LeaderElector, Leadership, LockError,
     LockService, LockState, StreamName, Ttl,
-    lock::{
-        Clock, Denial, InMemoryLockService, LockRequest, Moment, Operation, Outcome, TokioClock, WorkReport,
-    },
+    lock::{Clock, InMemoryLockService, LockRequest, Moment, Operation, Outcome, TokioClock, WorkReport},
     support::mutex::lock,
 };
 
@@ -86,8 +84,6 @@ pub(crate) enum Outage {
     Vanishes,
     /// The request fails with `ActionRequired`.
     Refuses,
-    /// The request gets a 403, as if the Role were deleted.
-    Forbids,
 }
 
 impl Outage {
@@ -188,10 +184,6 @@ impl Store {
         match outage.filter(|(_, end)| Instant::now() < *end) {
             Some((Outage::Fails, _)) => return Err(LockError::Unknown("503".to_owned())),
             Some((Outage::Refuses, _)) => return Err(LockError::ActionRequired("refused".to_owned())),
-            Some((Outage::Forbids, _)) => {
-                Denial::Forbidden.report();
-                return Err(LockError::ActionRequired("refused".to_owned()));
-            }
             Some((Outage::Waits, end)) => sleep_until(end).await,
             Some((Outage::Vanishes, _)) => pending().await,
             None => {}

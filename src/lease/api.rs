@@ -33,7 +33,7 @@ use tokio::{
 use super::{protocol::wire::Lease, slow::SlowWrites, throttle::admission::Admission};
 use crate::{
     cluster::{ReplyTimeout, advice_for},
-    lock::{Denial, LockError, chain},
+    lock::{LockError, chain},
     support::{
         request_log::{RequestLog, Subject},
         retry_after::Pauses,
@@ -74,29 +74,36 @@ pub(super) struct Api {
 }
 
 /// The Lease as it is now. `None` if a read has found no Lease, or if a write was not applied because the Lease has changed.
-pub(super) type Reply = Result<Option<Box<Lease>>, Failure>;
+pub(super) type Reply<E = LockError> = Result<Option<Box<Lease>>, E>;
 
-/// An error, with the kind of denial if the API server has denied the request. The public [`LockError`] has no field for the denial.
-#[derive(Debug)]
-pub(super) struct Failure(pub(super) LockError, pub(super) Option<Denial>);
+enum Failure {
+    /// RBAC denies the request. The text says how to grant it.
+    Forbidden(String),
+    Other(LockError),
+}
 
 impl Failure {
+    /// A hedge without an answer does not disprove an `earlier` refusal.
     fn after(self, earlier: Option<Self>) -> Self {
+        let is_unknown = |failure: &Self| matches!(failure, Self::Other(LockError::Unknown(_)));
         earlier
-            .filter(|earlier| earlier.0.outranks(&self.0))
+            .filter(|earlier| is_unknown(&self) && !is_unknown(earlier))
             .unwrap_or(self)
     }
 }
 
 impl From<LockError> for Failure {
     fn from(error: LockError) -> Self {
-        Self(error, None)
+        Self::Other(error)
     }
 }
 
 impl From<Failure> for LockError {
     fn from(failure: Failure) -> Self {
-        failure.0
+        match failure {
+            Failure::Forbidden(text) => Self::ActionRequired(text),
+            Failure::Other(error) => error,
+        }
     }
 }
 
@@ -123,25 +130,34 @@ impl Api {
 
     pub(super) async fn get(&self, name: &str, limit: Duration) -> Reply {
         let request = leases(&self.namespace).get(name, &GetParams::default());
-        self.send(name, request, limit).await
+        Ok(self.send(name, request, limit).await?)
+    }
+
+    /// Like [`get`](Self::get), but a Lease that this process may not read counts as missing.
+    pub(super) async fn get_if_permitted(&self, name: &str, limit: Duration) -> Reply {
+        let request = leases(&self.namespace).get(name, &GetParams::default());
+        match self.send(name, request, limit).await {
+            Err(Failure::Forbidden(_)) => Ok(None),
+            reply => Ok(reply?),
+        }
     }
 
     /// A read without hedges, and without a timeout.
     pub(super) async fn get_once(&self, name: &str) -> Reply {
         let request = leases(&self.namespace).get(name, &GetParams::default());
         let request = request.map_err(|error| LockError::Unknown(error.to_string()))?;
-        self.send_once(name, &request).await
+        Ok(self.send_once(name, &request).await?)
     }
 
     pub(super) async fn create(&self, lease: &Lease, limit: Duration) -> Reply {
         let request = leases(&self.namespace).create(&params(), body(lease));
-        self.send(&lease.metadata.name, request, limit).await
+        Ok(self.send(&lease.metadata.name, request, limit).await?)
     }
 
     pub(super) async fn update(&self, lease: &Lease, limit: Duration) -> Reply {
         let name = &lease.metadata.name;
         let request = leases(&self.namespace).replace(name, &params(), body(lease));
-        self.send(name, request, limit).await
+        Ok(self.send(name, request, limit).await?)
     }
 
     /// Sends a request, and waits up to `limit` for a reply. Hedges after each quarter of `limit`, if the budget allows it.
@@ -150,7 +166,7 @@ impl Api {
         name: &str,
         request: Result<Request<Vec<u8>>, RequestError>,
         limit: Duration,
-    ) -> Reply {
+    ) -> Reply<Failure> {
         let mut request = request.map_err(|error| LockError::Unknown(error.to_string()))?;
         let hedge_delay = (limit / 4).min(HEDGE_DELAY_MAX);
         // Just below the hedge delay, so that the pool replaces a silent connection when the hedge is sent.
@@ -209,7 +225,7 @@ impl Api {
         }
     }
 
-    async fn send_once(&self, name: &str, request: &Request<Vec<u8>>) -> Reply {
+    async fn send_once(&self, name: &str, request: &Request<Vec<u8>>) -> Reply<Failure> {
         let method = request.method();
         let log = RequestLog::begin(Subject::Lease, name, method.as_str());
         let exchange = async {
@@ -241,7 +257,7 @@ impl Api {
         code: StatusCode,
         date: Option<SystemTime>,
         body: &[u8],
-    ) -> Reply {
+    ) -> Reply<Failure> {
         if code.is_success() {
             return match serde_json::from_slice::<Lease>(body) {
                 Ok(lease) if lease.metadata.name == name => Ok(Some(Box::new(Lease { date, ..lease }))),
@@ -252,19 +268,17 @@ impl Api {
             return unusable(code, body);
         };
         let message = &status.message;
-        let refused = |text: String, denial: Option<Denial>| Failure(LockError::ActionRequired(text), denial);
         match code {
             StatusCode::NOT_FOUND if is_not_found(&status, name) => Ok(None),
             StatusCode::CONFLICT if *method != Method::GET => Ok(None),
             StatusCode::FORBIDDEN if !is_terminating(&status) && !is_admission_error(message) => {
-                let text = self.missing_permission(method, message);
-                Err(refused(text, Some(Denial::Forbidden)))
+                Err(Failure::Forbidden(self.missing_permission(method, message)))
             }
             StatusCode::UNAUTHORIZED => {
                 let advice = advice_for(code.as_u16());
                 let text =
                     format!("the API server rejected this program's credentials (401): {message}{advice}");
-                Err(refused(text, Some(Denial::Unauthorized)))
+                Err(LockError::ActionRequired(text).into())
             }
             StatusCode::CONFLICT | StatusCode::TOO_MANY_REQUESTS | StatusCode::REQUEST_TIMEOUT => {
                 unusable(code, message.as_bytes())
@@ -350,7 +364,7 @@ pub(crate) fn is_admission_error(message: &str) -> bool {
     .any(|text| message.contains(text))
 }
 
-fn unusable(status: StatusCode, body: &[u8]) -> Reply {
+fn unusable(status: StatusCode, body: &[u8]) -> Reply<Failure> {
     let text: String = String::from_utf8_lossy(body).chars().take(200).collect();
     Err(LockError::Unknown(format!("the API server answered {status}: {text}")).into())
 }

@@ -18,7 +18,7 @@ use tokio::{
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{
-    api::{Api, Failure},
+    api::Api,
     by_name::NamedWatches,
     mark,
     name::Naming,
@@ -108,7 +108,7 @@ impl LeaseLockService {
     fn start_call(
         &self,
         request: LockRequest<'_>,
-    ) -> impl Future<Output = Result<Option<Grant>, Failure>> + use<> {
+    ) -> impl Future<Output = Result<Option<Grant>, LockError>> + use<> {
         let service = self.clone();
         let stream = self.stream(request.stream);
         let (name, id) = (request.stream.clone(), request.instance.clone());
@@ -133,12 +133,7 @@ lock_service!(
     impl LockService for LeaseLockService {
         async fn lock_request(&self, request: LockRequest<'_>) -> Result<Option<Grant>, LockError> {
             self.naming.check(request.stream.as_str())?;
-            self.start_call(request).await.map_err(|Failure(error, denial)| {
-                if let Some(denial) = denial {
-                    denial.report();
-                }
-                error
-            })
+            self.start_call(request).await
         }
 
         async fn may_hold(&self, stream: &StreamName, instance: &InstanceId) -> bool {
@@ -213,7 +208,7 @@ impl LeaseLockService {
         &self,
         stream: &StreamState,
         request: LockRequest<'_>,
-    ) -> Result<Option<Grant>, Failure> {
+    ) -> Result<Option<Grant>, LockError> {
         let operation = request.operation;
         let own = stream.instance(request.instance, self.clock.now());
         let mut own = own.lock().await; // one call of an instance at a time
@@ -263,10 +258,7 @@ impl LeaseLockService {
         };
         // Boxed, because thousands of calls may wait for their permits.
         let answer = Box::pin(self.run_steps(stream, &mut own, operation, deadline, &mut permit)).await;
-        permit.end(
-            answer.as_ref().err().map(|failure| &failure.0),
-            retry_at().is_some(),
-        );
+        permit.end(answer.as_ref().err(), retry_at().is_some());
         answer
     }
 
@@ -279,7 +271,7 @@ impl LeaseLockService {
         operation: Operation,
         mut deadline: Moment,
         permit: &mut Permit,
-    ) -> Result<Option<Grant>, Failure> {
+    ) -> Result<Option<Grant>, LockError> {
         let mut is_fresh = false;
         let has_ended = own.report.as_ref().is_some_and(|report| report.outcome.is_some());
         let mut may_lack_outcome = has_ended && own.unconfirmed.is_some();
@@ -320,14 +312,14 @@ impl LeaseLockService {
                     if operation == Operation::Acquire && answer.is_ok() {
                         stream.races().won(stream.contender(&own.id));
                     }
-                    return Ok(answer?);
+                    return answer;
                 }
                 Step::Read => self.api.get(&stream.lease, limit).await?,
                 Step::Create => {
                     let lease = write::free(&stream.lease, self.namespace(), stream.known().stream(), wall);
                     let reply = pin!(self.api.create(&lease, limit));
                     let reply = warn_if_slow(&self.api, &stream.lease, reply).await;
-                    if let Err(Failure(LockError::ActionRequired(_), _)) = reply {
+                    if let Err(LockError::ActionRequired(_)) = reply {
                         // Make the next call read first. Somebody may create the Lease by hand, which no watch or refused create would show.
                         stream.known().mark_stale();
                     }
@@ -341,8 +333,7 @@ impl LeaseLockService {
                 {
                     return Err(LockError::Unknown(
                         "the API server needs longer for a write than the lock has left".to_owned(),
-                    )
-                    .into());
+                    ));
                 }
                 Step::Write(write) => {
                     // Pin the future here. If it were passed by value, it would take up its memory twice.
@@ -376,8 +367,7 @@ impl LeaseLockService {
             "Lease {}/{} changed each time before this process could write it",
             self.namespace(),
             stream.lease
-        ))
-        .into())
+        )))
     }
 
     async fn read(&self, stream: &StreamState) -> Result<Option<LockState>, LockError> {
@@ -397,14 +387,13 @@ impl LeaseLockService {
     /// the call ends, as if its reply was lost.
     ///
     /// This is not an `async fn`, because its future would then reserve 2 KiB for the call, although the call runs as a task of its own.
-    pub(super) fn spawn<T, E, F>(&self, call: F) -> impl Future<Output = F::Output> + use<T, E, F>
+    pub(super) fn spawn<T, F>(&self, call: F) -> impl Future<Output = F::Output> + use<T, F>
     where
         T: Send + 'static,
-        E: From<LockError> + Send + 'static,
-        F: Future<Output = Result<T, E>> + Send + 'static,
+        F: Future<Output = Result<T, LockError>> + Send + 'static,
     {
         let task = AbortOnDropHandle::new(self.clock.runtime().spawn(call));
-        let interrupted = |_| Err(LockError::Unknown("the call was interrupted".to_owned()).into());
+        let interrupted = |_| Err(LockError::Unknown("the call was interrupted".to_owned()));
         async move { task.await.unwrap_or_else(interrupted) }
     }
 }

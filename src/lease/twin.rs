@@ -6,7 +6,6 @@
 use std::{sync::Mutex, time::Duration};
 
 use super::{
-    api::Failure,
     name::{EXACT_NAME, Naming},
     protocol::{
         instance::InstanceState,
@@ -16,7 +15,7 @@ use super::{
     throttle::admission::wait_for_retry_after,
 };
 use crate::{
-    lock::{Denial, FencingToken, InstanceId, LockError, Moment, Operation, StreamName, pause_reason},
+    lock::{FencingToken, InstanceId, LockError, Moment, Operation, StreamName, pause_reason},
     support::{last_logged::LastLogged, log::emit, mutex::lock, telemetry::LEASE},
 };
 
@@ -83,11 +82,9 @@ impl LeaseLockService {
         let deadline = self.clock.now() + limit;
         let stream = lock(&twin.seen).known.stream().clone();
         wait_for_retry_after(&stream, self.api.retry_after.end(&twin.lease), limit).await?;
-        let reply = match self.api.get(&twin.lease, deadline.since(self.clock.now())).await {
-            // Treat a forbidden twin as missing, because a Role may list only the Lease that its programs use.
-            Err(Failure(_, Some(Denial::Forbidden))) => None,
-            reply => reply?,
-        };
+        // A Role may list only the Lease that its programs use.
+        let left = deadline.since(self.clock.now());
+        let reply = self.api.get_if_permitted(&twin.lease, left).await?;
         let (now, wall) = (self.clock.now(), self.clock.wall());
         let seen = &mut *lock(&twin.seen);
         match reply {

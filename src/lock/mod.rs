@@ -12,7 +12,6 @@
 
 mod backend;
 mod clock;
-mod denial;
 mod error;
 pub mod flamingock;
 mod holder;
@@ -31,7 +30,6 @@ pub(crate) use backend::{
 };
 pub(crate) use clock::random_below;
 pub use clock::{Clock, ManualClock, Moment, SystemClock, TokioClock};
-pub(crate) use denial::Denial;
 pub use error::{InvalidInput, LockError, NotHeld};
 pub(crate) use error::{chain, chain_of};
 pub(crate) use holder::{

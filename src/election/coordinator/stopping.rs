@@ -130,7 +130,7 @@ impl LeaderElectionCoordinator {
     ///
     /// A standby whose acquisition has no answer waits for 2 s, or for an eighth of the TTL if that is longer. If that acquisition was
     /// applied and your program exits, the lock stays held until it expires. So does a lock whose release fails for a TTL, or gets only
-    /// 401 or 403 for 5 s. That logs a warning, but is no error.
+    /// [`ActionRequired`](crate::LockError::ActionRequired) for 5 s, as without a permission. That logs a warning, but is no error.
     ///
     /// ```no_run
     /// # use std::time::Duration;

@@ -4,12 +4,12 @@ use tokio::time::{Instant, sleep};
 
 use super::Instance;
 use crate::{
-    lock::{Denial, LockError, LockRequest, Operation, WorkReport, send},
+    lock::{LockError, LockRequest, Operation, WorkReport, send},
     support::{log::emit, telemetry::ELECTION},
 };
 
 impl Instance {
-    /// Releases the lock. Retries until the lock would have expired anyway. In a shutdown, it gives up sooner if it keeps getting 401 or 403.
+    /// Releases the lock. Retries until the lock would have expired anyway. In a shutdown, it gives up sooner if the store keeps refusing.
     pub(super) async fn release(&self, report: &WorkReport, is_held: bool) {
         let _in_flight = self.shared.releases.in_flight.token();
         let clock = self.clock();
@@ -21,14 +21,13 @@ impl Instance {
                 work_may_run: self.call.is_for_client && !is_held,
                 ..self.request(Operation::Release, report.clone())
             };
-            let call = send(&*self.settings.locks, request);
-            let (error, denial) = tokio::select! {
+            let error = tokio::select! {
                 biased;
-                (answer, denial) = Denial::during(call) => (answer.err(), denial),
+                answer = send(&*self.settings.locks, request) => answer.err(),
                 () = clock.sleep_until(expired) => return,
             };
             self.report_request(Operation::Release, began, error.as_ref());
-            let time_left = self.shared.releases.time_left_after(error.as_ref(), denial);
+            let time_left = self.shared.releases.time_left_after(error.as_ref());
             let Some(error) = error else { return };
             if error.is_definite() || clock.now() >= expired {
                 return;

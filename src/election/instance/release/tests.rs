@@ -1,4 +1,4 @@
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use super::*;
 use crate::{
@@ -7,7 +7,6 @@ use crate::{
         shared::Releases,
         simulation::{Outage, Store, assert_took, secs},
     },
-    lock::Denial,
 };
 
 async fn leading(streams: u32) -> (Arc<Store>, LeaderElectionCoordinator) {
@@ -32,7 +31,7 @@ async fn is_free(coordinator: &LeaderElectionCoordinator) -> bool {
 async fn a_shutdown_without_permission_gives_up_after_five_seconds_for_all_streams() {
     for streams in [1, 2, 30] {
         let (store, coordinator) = leading(streams).await;
-        store.fail(Outage::Forbids, 600.0);
+        store.fail(Outage::Refuses, 600.0);
         let began = Instant::now();
         coordinator.shutdown(secs(25.0)).await.unwrap();
         assert_took(began, 5.0);
@@ -41,12 +40,11 @@ async fn a_shutdown_without_permission_gives_up_after_five_seconds_for_all_strea
 
 #[tokio::test(start_paused = true)]
 async fn a_shutdown_outlasts_a_short_denial_and_other_failures() {
-    use Outage::{Fails, Forbids, Refuses};
-    let cases: [&[_]; 4] = [
-        &[(Forbids, 4.9)],
+    use Outage::{Fails, Refuses};
+    let cases: [&[_]; 3] = [
+        &[(Refuses, 4.9)],
         &[(Fails, 15.0)],
-        &[(Refuses, 15.0)],
-        &[(Forbids, 1.0), (Fails, 10.0), (Forbids, 4.9)],
+        &[(Refuses, 1.0), (Fails, 10.0), (Refuses, 4.9)],
     ];
     for outages in cases {
         let (store, coordinator) = leading(1).await;
@@ -64,7 +62,7 @@ async fn a_shutdown_outlasts_a_short_denial_and_other_failures() {
 #[tokio::test(start_paused = true)]
 async fn without_a_shutdown_a_release_outlasts_a_long_denial() {
     let (store, coordinator) = leading(1).await;
-    store.fail(Outage::Forbids, 60.0);
+    store.fail(Outage::Refuses, 60.0);
     coordinator.stop("0").await.unwrap();
     assert!(is_free(&coordinator).await);
 }
@@ -72,7 +70,7 @@ async fn without_a_shutdown_a_release_outlasts_a_long_denial() {
 #[tokio::test(start_paused = true)]
 async fn a_shutdown_also_ends_a_release_that_has_begun_before() {
     let (store, coordinator) = leading(1).await;
-    store.fail(Outage::Forbids, 600.0);
+    store.fail(Outage::Refuses, 600.0);
     tokio::time::timeout(secs(30.0), coordinator.stop("0"))
         .await
         .unwrap_err();
@@ -80,17 +78,15 @@ async fn a_shutdown_also_ends_a_release_that_has_begun_before() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_connection_that_closes_after_a_401_counts_as_a_denial_until_a_release_succeeds() {
+async fn a_connection_that_closes_after_a_401_does_not_restart_the_limit_until_a_release_succeeds() {
     let releases = Releases::default();
     releases.begin_shutdown();
     let rejected = LockError::ActionRequired("rejected".to_owned());
     let closed = LockError::Unknown("connection closed".to_owned());
-    assert_eq!(
-        releases.time_left_after(Some(&rejected), Some(Denial::Unauthorized)),
-        secs(5.0)
-    );
+    assert_eq!(releases.time_left_after(Some(&rejected)), secs(5.0));
     sleep(secs(2.0)).await;
-    assert_eq!(releases.time_left_after(Some(&closed), None), secs(3.0));
-    releases.time_left_after(None, None);
-    assert_eq!(releases.time_left_after(Some(&closed), None), Duration::MAX);
+    releases.time_left_after(Some(&closed));
+    assert_eq!(releases.time_left_after(Some(&rejected)), secs(3.0));
+    releases.time_left_after(None);
+    assert_eq!(releases.time_left_after(Some(&rejected)), secs(5.0));
 }
