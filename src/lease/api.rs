@@ -217,7 +217,7 @@ impl Api {
                 },
                 () = &mut end => {
                     let busy = if self.admission.is_overloaded() { "has been too busy, and " } else { "" };
-                    let silence = LockError::Unknown(format!("the API server {busy}{} the remaining {limit:.1?}", LockError::TIMEOUT));
+                    let silence = LockError::Unknown(format!("the API server {busy}did not answer within the remaining {limit:.1?}"));
                     // Prefer the error of an earlier attempt, which may name the cause, such as a webhook.
                     return Err(failure.unwrap_or(silence.into()));
                 }

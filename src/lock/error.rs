@@ -74,29 +74,19 @@ pub enum NotHeld {
 }
 
 impl LockError {
-    /// The text for a request that has timed out has these words, followed by the limit. A variant of its own would break programs
-    /// that match `Unknown`.
-    pub(crate) const TIMEOUT: &str = "did not answer within";
-
     /// Whether this is [`Held`](Self::Held) or [`NotHeld`](Self::NotHeld). They say for certain that the instance does not hold the
     /// lock. Only such an error ends a leadership.
     pub fn is_definite(&self) -> bool {
         matches!(self, Self::Held { .. } | Self::NotHeld(_))
     }
 
-    /// Returns this error, or an `earlier` one that [outranks](Self::outranks) it.
-    pub(crate) fn after(self, earlier: Option<Self>) -> Self {
-        earlier.filter(|earlier| earlier.outranks(&self)).unwrap_or(self)
-    }
-
     /// Whether this error says more about the cause than a `later` one. A request without an answer does not disprove an error that
-    /// needs a person, and may even be its effect: after a 401, the API server closes the connection. A timeout names no cause at all.
-    pub(crate) fn outranks(&self, later: &Self) -> bool {
+    /// needs a person, and may even be its effect: after a 401, the API server closes the connection. And if the later request
+    /// `was_slower`, it has probably timed out, which names no cause at all.
+    pub(crate) fn outranks(&self, later: &Self, was_slower: bool) -> bool {
         match (self, later) {
             (Self::ActionRequired(_), Self::Unknown(_)) => true,
-            (Self::Unknown(text), Self::Unknown(later)) => {
-                later.contains(Self::TIMEOUT) && !text.contains(Self::TIMEOUT)
-            }
+            (Self::Unknown(_), Self::Unknown(_)) => was_slower,
             _ => false,
         }
     }

@@ -12,6 +12,9 @@ const LIFETIME: Duration = Duration::from_secs(10);
 /// The same for [`LockError::ActionRequired`], which does not pass by itself.
 const ACTION_LIFETIME: Duration = Duration::from_secs(30);
 
+/// A smaller difference between the latencies of two requests may be noise.
+const SLOWER: Duration = Duration::from_millis(500);
+
 /// The most useful recent error since the store's last definite answer.
 ///
 /// One late reply must not hide why the store refuses, so an error stands against later ones that it
@@ -22,6 +25,7 @@ pub(crate) struct LastError(Mutex<Option<Standing>>);
 #[derive(Debug)]
 struct Standing {
     error: LockError,
+    latency: Duration,
     expires: Instant,
     /// The latest of the errors that `error` has outranked.
     outranked: Option<LockError>,
@@ -33,7 +37,10 @@ impl LastError {
         let (mut standing, now) = (lock(&self.0), Instant::now());
         match (&mut *standing, error.filter(|error| !error.is_definite())) {
             (_, None) => *standing = None,
-            (Some(earlier), Some(error)) if now < earlier.expires && earlier.error.outranks(error) => {
+            (Some(earlier), Some(error))
+                if now < earlier.expires
+                    && earlier.error.outranks(error, latency > earlier.latency + SLOWER) =>
+            {
                 earlier.outranked = Some(error.clone());
             }
             (_, Some(error)) => {
@@ -43,6 +50,7 @@ impl LastError {
                 };
                 *standing = Some(Standing {
                     error: error.clone(),
+                    latency,
                     // A slow refusal, such as that of a dead webhook, takes as long to be repeated.
                     expires: now + lifetime + latency,
                     outranked: None,
@@ -71,13 +79,14 @@ mod tests {
     async fn a_refusal_stands_against_a_late_reply_but_not_against_an_outage() {
         let unknown = |text: &str| LockError::Unknown(text.to_owned());
         let (full, closed) = (&unknown("full"), &unknown("closed"));
-        let late = &unknown(&format!("it {} 2s", LockError::TIMEOUT));
+        let late = &unknown("no answer");
         let denied = &LockError::ActionRequired("denied".to_owned());
         let held = &LockError::NotHeld(crate::lock::NotHeld::Released);
         // Each request has its error and its latency. The last one is still pending after `silence`.
         for (requests, silence, expected) in [
             (&[(full, 0), (late, 2)][..], 1, Some(full)),
             (&[(late, 2), (full, 0)], 0, Some(full)),
+            (&[(late, 5), (closed, 3), (late, 5)], 0, Some(closed)),
             (&[(full, 0), (closed, 0)], 0, Some(closed)),
             (&[(full, 0), (late, 5), (late, 6)], 0, Some(late)),
             (&[(full, 0), (late, 5)], 6, Some(late)),

@@ -20,6 +20,9 @@ use crate::{
     support::{log::emit, telemetry::ELECTION},
 };
 
+/// A renewal that fails this late has probably timed out. So a loss names the error of an earlier try.
+const LATE: Duration = Duration::from_secs(1);
+
 impl Instance {
     /// Renews the lock until the leadership is lost, or until the last clone of the [`Leadership`] is dropped, which closes `state`.
     /// Returns the end of the last grant, or `None` if the lock was lost. After a loss, it waits for the clones only for the drain timeout.
@@ -35,6 +38,7 @@ impl Instance {
         let mut has_warned = false;
         let lost = loop {
             let last = state.borrow().grant.clone();
+            let mut sent = now();
             let answer = tokio::select! {
                 biased;
                 // All clones are dropped. If the grant had already ended, the leadership was lost, and not released.
@@ -47,7 +51,8 @@ impl Instance {
                 }
                 answer = async {
                     self.wait_for_next_renewal(&last, failures, in_final_window, work).await;
-                    in_final_window = now() >= last_try(&last, self.settings.ttl, self.settings.grace_period);
+                    sent = now();
+                    in_final_window = sent >= last_try(&last, self.settings.ttl, self.settings.grace_period);
                     // Boxed, so that the request takes no memory between renewals.
                     Box::pin(self.renew(&last, in_final_window, self.report(work, &mut has_warned))).await
                 } => answer,
@@ -72,7 +77,14 @@ impl Instance {
                     });
                 }
                 Err(error) => {
-                    state.send_modify(|state| state.error = Some(error.clone().after(state.error.take())));
+                    let is_late = now() >= self.try_deadline(&last, in_final_window).min(sent + LATE);
+                    state.send_modify(|state| {
+                        let earlier = state
+                            .error
+                            .take()
+                            .filter(|earlier| earlier.outranks(&error, is_late));
+                        state.error = earlier.or_else(|| Some(error.clone()));
+                    });
                     if error.is_definite() {
                         break true;
                     }
@@ -227,7 +239,7 @@ impl Instance {
                     return None;
                 }
                 // A request that was sent during an outage may never get a reply.
-                Err(LockError::Unknown(format!("the lock service {} {:.1?}", LockError::TIMEOUT, began.elapsed())))
+                Err(LockError::Unknown(format!("the lock service did not answer within {:.1?}", began.elapsed())))
             }
             answer = send(&*self.settings.locks, self.request(Operation::Renew, report)) => granted(answer),
         };

@@ -156,7 +156,7 @@ impl Connection {
     /// The error of a call that has timed out.
     pub(super) fn silence(&self) -> LockError {
         self.without_primary()
-            .unwrap_or_else(|| LockError::Unknown(format!("MongoDB {} {LIMIT:?}", LockError::TIMEOUT)))
+            .unwrap_or_else(|| LockError::Unknown(format!("MongoDB did not answer within {LIMIT:?}")))
     }
 
     fn without_primary(&self) -> Option<LockError> {

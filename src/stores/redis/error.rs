@@ -83,7 +83,7 @@ pub(super) fn explain(address: &Address, error: &RedisError) -> LockError {
     match advice {
         Some(advice) => LockError::ActionRequired(format!("cannot use Redis at {address}: {text}. {advice}")),
         None if error.is_timeout() => {
-            LockError::Unknown(format!("Redis at {address} {} {TIMEOUT:?}", LockError::TIMEOUT))
+            LockError::Unknown(format!("Redis at {address} did not answer within {TIMEOUT:?}"))
         }
         None => LockError::Unknown(format!("no usable answer from Redis at {address}: {text}")),
     }

@@ -172,7 +172,7 @@ impl Link {
             }
             request.await
         });
-        let late = |_| LockError::Unknown(format!("Redis {} {CALL_TIMEOUT:?}", LockError::TIMEOUT));
+        let late = |_| LockError::Unknown(format!("Redis did not answer within {CALL_TIMEOUT:?}"));
         let answer = answer.await.map_err(late)??;
         DropGuard::dismiss(invalidate);
         Ok(answer)
