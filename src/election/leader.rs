@@ -6,7 +6,7 @@ use futures_util::future::BoxFuture;
 use tokio::{runtime::Handle, sync::watch, task::spawn_blocking, time::sleep};
 
 use super::{observer::Observer, settings::Settings};
-use crate::lock::{StreamName, backend_of, pause_reason, replica_name};
+use crate::lock::{Holder, StreamName, backend_of};
 
 const POLL: Duration = Duration::from_secs(1);
 
@@ -72,9 +72,7 @@ async fn publish_holder(leader: &watch::Sender<Leader>, settings: &Settings, str
     let locks = &*settings.locks;
     let shown = LeaderGuard(leader);
     let show = |holder: Option<&str>| {
-        let name = holder
-            .filter(|holder| pause_reason(holder).is_none())
-            .map(replica_name);
+        let name = holder.and_then(|holder| Holder::of(holder).replica());
         // The holder has our own name before the work begins, after a loss, and after a restart of the container. Hide that
         // name, because this process would otherwise forward requests to itself.
         let other = name.filter(|name| *name != settings.name);

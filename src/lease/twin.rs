@@ -15,7 +15,7 @@ use super::{
     throttle::admission::wait_for_retry_after,
 };
 use crate::{
-    lock::{FencingToken, InstanceId, LockError, Moment, Operation, StreamName, pause_reason},
+    lock::{FencingToken, Holder, InstanceId, LockError, Moment, Operation, StreamName},
     support::{last_logged::LastLogged, log::emit, mutex::lock, telemetry::LEASE},
 };
 
@@ -96,7 +96,7 @@ impl LeaseLockService {
         }
         let contender = InstanceState::new(id.clone(), String::new());
         // A stream may be paused on both Leases at once, because a pause does no work.
-        let conflicts = |holder: &str| pause_reason(holder).is_none() || pause_reason(id.as_str()).is_none();
+        let conflicts = |holder: &str| !Holder::of(holder).is_pause() || !Holder::of(id.as_str()).is_pause();
         match seen.known.decide(now, wall, &contender, Operation::Acquire, true) {
             Step::Done(Err(ref error @ LockError::Held { ref holder, .. })) if conflicts(holder) => {
                 let is_foreign = seen

@@ -2,7 +2,7 @@
 
 use std::time::SystemTime;
 
-use super::holder::is_endless_pause;
+use super::holder::Holder;
 
 /// A name, id or TTL that cannot be used. The text says why, and what is allowed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -102,7 +102,7 @@ fn until(holder: &str, end: Option<SystemTime>) -> String {
     let left = end.and_then(|end| end.duration_since(SystemTime::now()).ok());
     time(
         " until ",
-        end.filter(|_| !is_endless_pause(holder, left.unwrap_or_default())),
+        end.filter(|_| !Holder::of(holder).is_endless_pause(left.unwrap_or_default())),
     )
 }
 

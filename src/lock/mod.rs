@@ -32,9 +32,7 @@ pub(crate) use clock::random_below;
 pub use clock::{Clock, ManualClock, Moment, SystemClock, TokioClock};
 pub use error::{InvalidInput, LockError, NotHeld};
 pub(crate) use error::{chain, chain_of};
-pub(crate) use holder::{
-    DECLARED, explain_pause, is_declared_pause, is_endless_pause, pause_holder, pause_reason, replica_name,
-};
+pub(crate) use holder::{DECLARED, Holder, replica_name};
 pub(crate) use last_error::LastError;
 pub use memory::InMemoryLockService;
 pub use noop::NoopLockService;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{
-    holder::{is_declared_pause, pause_reason},
+    holder::Holder,
     work::{Outcome, WorkRecord},
 };
 
@@ -56,8 +56,8 @@ impl Default for Phase {
 impl Phase {
     /// The phase while `holder` has the lock. `ttl` is the holder's exact TTL, which only some stores report.
     pub(crate) fn of(holder: &str, work: Option<&WorkRecord>, ttl: Option<Duration>) -> Self {
-        if pause_reason(holder).is_some() {
-            let is_declared = is_declared_pause(holder);
+        if Holder::of(holder).is_pause() {
+            let is_declared = Holder::of(holder).is_declared_pause();
             return Self::Paused { is_declared };
         }
         let Some(work) = work else {

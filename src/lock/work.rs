@@ -10,7 +10,7 @@ use std::{
 
 use serde::{Deserialize, Deserializer, Serialize};
 
-use super::holder::{pause_reason, replica_name};
+use super::holder::{Holder, replica_name};
 use crate::support::text::{printable, shorten};
 
 const MESSAGE_MAX: usize = 256;
@@ -262,7 +262,7 @@ impl WorkRecord {
             }),
             ..Self::default()
         };
-        if pause_reason(holder).is_some() {
+        if Holder::of(holder).is_pause() {
             let last = last?;
             let finished = last.outcome.filter(|outcome| *outcome == Outcome::Finished);
             return Some(Self {

@@ -16,8 +16,8 @@ use super::{
     view::View,
 };
 use crate::lock::{
-    Backend, FencingToken, InstanceId, LastError, LockError, LockService, LockState, StreamName, backend_of,
-    explain_pause, replica_name,
+    Backend, FencingToken, Holder, InstanceId, LastError, LockError, LockService, LockState, StreamName,
+    backend_of, replica_name,
 };
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -321,7 +321,9 @@ impl Command {
     }
 
     fn refuse_if_paused(&self, holder: &str) -> Result<(), LockError> {
-        explain_pause(self.stream.as_str(), holder).map_or(Ok(()), |text| Err(refusal(text)))
+        Holder::of(holder)
+            .explain_pause(self.stream.as_str())
+            .map_or(Ok(()), |text| Err(refusal(text)))
     }
 
     fn gave_up(&self, result: &str) -> LockError {

@@ -5,7 +5,7 @@ use tokio::sync::watch;
 use super::LeaderElectionCoordinator;
 use crate::{
     election::StreamStatus,
-    lock::{LockError, LockState, StreamName, pause_reason},
+    lock::{Holder, LockError, LockState, StreamName},
 };
 
 impl LeaderElectionCoordinator {
@@ -57,6 +57,6 @@ impl LeaderElectionCoordinator {
             .locks
             .lock_state(&StreamName::new(stream)?)
             .await?;
-        Ok(state.filter(|state| pause_reason(&state.holder).is_none()))
+        Ok(state.filter(|state| !Holder::of(&state.holder).is_pause()))
     }
 }

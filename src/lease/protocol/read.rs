@@ -12,7 +12,7 @@ use super::{
     time,
     wire::{Lease, Term},
 };
-use crate::lock::{FencingToken, LockError, Outcome, Ttl, WorkRecord, pause_reason};
+use crate::lock::{FencingToken, Holder, LockError, Outcome, Ttl, WorkRecord};
 
 impl Lease {
     /// Checks that the Lease can be a lock.
@@ -110,7 +110,7 @@ impl Lease {
     pub(crate) fn finished_at(&self) -> Option<i64> {
         let (term, work) = (self.term()?, self.work()?);
         // In the format of 0.1.6, a record has no such time. The write that has reported the outcome tells it.
-        let has_finished = work.outcome == Some(Outcome::Finished) && pause_reason(&term.holder).is_none();
+        let has_finished = work.outcome == Some(Outcome::Finished) && !Holder::of(&term.holder).is_pause();
         work.finished_at.or_else(|| {
             self.renew_time()
                 .filter(|_| has_finished)

@@ -10,7 +10,7 @@ use super::{
     time,
     wire::{Lease, Term},
 };
-use crate::lock::{FencingToken, Grant, LockError, Moment, StreamName, Ttl, WorkRecord, pause_reason};
+use crate::lock::{FencingToken, Grant, Holder, LockError, Moment, StreamName, Ttl, WorkRecord};
 
 /// A PUT that acquires, renews or releases.
 #[derive(Debug, Clone)]
@@ -167,7 +167,7 @@ fn with_holder(mut body: Lease, own: &InstanceState, grant: Grant, work: Option<
     let stored = body.token().ok().flatten();
     let annotations = &mut body.metadata.annotations;
     // A pause writes no `ttl-ms`. Standbys wait for that TTL even after the Lease is deleted, and a pause may last for decades.
-    let is_pause = pause_reason(own.id.as_str()).is_some();
+    let is_pause = Holder::of(own.id.as_str()).is_pause();
     annotations.ttl_ms = (!is_pause).then(|| own.ttl.as_millis().to_string());
     if let Some(token) = grant.token.max(stored) {
         annotations.fencing_token = Some(token.to_string());

@@ -8,10 +8,7 @@ use tokio::{
 };
 
 use super::{CLEAN_UP, Command, POLL_INTERVAL, persist, refusal};
-use crate::lock::{
-    InstanceId, LockError, LockRequest, LockState, NOTE_LIFE, Operation, Ttl, is_declared_pause,
-    pause_holder, pause_reason, send,
-};
+use crate::lock::{Holder, InstanceId, LockError, LockRequest, LockState, NOTE_LIFE, Operation, Ttl, send};
 
 const UNCERTAIN: &str = "may be paused or not. `leasewarden status` shows which";
 
@@ -23,9 +20,9 @@ impl Command {
         length: Ttl,
         stop: impl Future<Output = ()>,
     ) -> Result<(), LockError> {
-        let holder = pause_holder(reason, &self.note.name)?;
+        let holder = Holder::pause_id(reason, &self.note.name)?;
         let before = self.holder().await?;
-        self.has_met_pause = before.is_some_and(|before| pause_reason(&before.holder).is_some());
+        self.has_met_pause = before.is_some_and(|before| Holder::of(&before.holder).is_pause());
         let paused = self.hold_until(&holder, length, stop).await;
         if !matches!(paused, Some(Ok(()))) && !self.has_met_pause {
             // Release the pause, because a request without a reply may have acquired the lock.
@@ -81,7 +78,7 @@ impl Command {
             }
             // Ask the holder to stop. If the holder is another pause, the claim makes the standbys let us go first when that pause ends.
             self.claim(&other, Some(self.note.id.clone())).await?;
-            let retry_delay = if pause_reason(&other.holder).is_some() {
+            let retry_delay = if Holder::of(&other.holder).is_pause() {
                 NOTE_LIFE / 4
             } else {
                 POLL_INTERVAL * 4
@@ -97,17 +94,18 @@ impl Command {
         holder: &InstanceId,
         length: Ttl,
     ) -> Result<bool, LockError> {
-        let Some(reason) = pause_reason(&other.holder) else {
+        let (own, paused) = (Holder::of(holder.as_str()), Holder::of(&other.holder));
+        let Holder::Pause(reason) = paused else {
             return self.is_minimum_hold(other).await;
         };
         self.has_met_pause = true;
         // The operator replaces only its own pauses. It waits for a person's pause, so that it never ends one.
-        if is_declared_pause(holder.as_str()) {
-            return Ok(is_declared_pause(&other.holder));
+        if own.is_declared_pause() {
+            return Ok(paused.is_declared_pause());
         }
-        let advice = if is_declared_pause(&other.holder) {
+        let advice = if paused.is_declared_pause() {
             "It stays paused until somebody removes spec.paused from its ChangeStreamLeader"
-        } else if without_user(holder.as_str()) != without_user(&other.holder) {
+        } else if reason_of(own) != reason_of(paused) {
             // Refuse a different reason. Otherwise a script could rely on a pause that another script is about to resume.
             "To extend that pause, give the same reason"
         } else if !lasts_as_long(length, other, self.locks.clock().wall()) {
@@ -121,10 +119,10 @@ impl Command {
     /// Ends a pause, but never a leadership. Returns the pause's reason and user, if any. The operator's pause needs `force`.
     pub(crate) async fn resume(self, force: bool) -> Result<Option<String>, LockError> {
         let state = self.holder().await?;
-        let Some(pause) = state.filter(|state| pause_reason(&state.holder).is_some()) else {
+        let Some(pause) = state.filter(|state| Holder::of(&state.holder).is_pause()) else {
             return Ok(None);
         };
-        if is_declared_pause(&pause.holder) && !force {
+        if Holder::of(&pause.holder).is_declared_pause() && !force {
             return Err(refusal(format!(
                 "{} is {}, so the operator would pause it again. Remove spec.paused from its ChangeStreamLeader. If no operator ends the \
                  pause, run `leasewarden resume --force`",
@@ -133,12 +131,12 @@ impl Command {
         }
         let holder = InstanceId::new(pause.holder)?;
         persist(|| self.locks.release(&self.stream, &holder)).await?;
-        Ok(pause_reason(holder.as_str()).map(str::to_owned))
+        Ok(Holder::of(holder.as_str()).pause().map(str::to_owned))
     }
 }
 
-fn without_user(pause: &str) -> &str {
-    pause.rsplit_once(" (").map_or(pause, |(reason, _)| reason)
+fn reason_of(pause: Holder<'_>) -> Option<&str> {
+    Some(pause.reason_and_user()?.0)
 }
 
 fn lasts_as_long(length: Ttl, pause: &LockState, now: SystemTime) -> bool {

@@ -7,7 +7,7 @@ use tokio::{select, time::sleep};
 
 use crate::{
     InstanceId, StreamName, Ttl,
-    lock::{InvalidInput, pause_holder},
+    lock::{Holder, InvalidInput},
     placement::commands::Command,
     program::{
         options::{config::duration, store::Store},
@@ -168,7 +168,7 @@ pub(crate) async fn resume(args: Resume) -> anyhow::Result<()> {
 }
 
 fn reason(text: &str) -> Result<String, InvalidInput> {
-    pause_holder(text, &user()).map(|_| text.to_owned())
+    Holder::pause_id(text, &user()).map(|_| text.to_owned())
 }
 
 fn length(text: &str) -> Result<Ttl, String> {

@@ -12,7 +12,7 @@ use anyhow::{bail, ensure};
 
 use crate::{
     StreamName,
-    lock::explain_pause,
+    lock::Holder,
     program::{
         options::store::Store,
         print::{is_confirmed, note, short},
@@ -74,7 +74,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     let stream = streams.get(&args.stream).await?;
     if let Some(text) = stream
         .holder()
-        .and_then(|holder| explain_pause("the stream", holder))
+        .and_then(|holder| Holder::of(holder).explain_pause("the stream"))
     {
         bail!(text);
     }

@@ -21,7 +21,7 @@ use super::{
 use crate::{
     Ttl, cluster,
     crd::ChangeStreamLeader,
-    lock::pause_reason,
+    lock::Holder,
     program::{
         admin::{
             Finding::{self, Fine, Fix, Hint},
@@ -132,7 +132,7 @@ async fn ttl_of(streams: &LeaseReader, lease: &str) -> Option<Ttl> {
         .await
         .ok()??
         .lock;
-    let has_led = pause_reason(&lock.term.as_ref()?.holder).is_none() && !lock.may_be_minimum_hold();
+    let has_led = !Holder::of(&lock.term.as_ref()?.holder).is_pause() && !lock.may_be_minimum_hold();
     Ttl::new(lock.ttl.filter(|_| has_led)?).ok()
 }
 

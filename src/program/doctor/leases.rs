@@ -10,7 +10,7 @@ use super::{crash_takeover, pauses, timing::long_hold, unknown, work};
 use crate::{
     StreamName,
     lease::protocol::wire::{Component, LABEL_SELECTOR},
-    lock::{Phase, explain_pause},
+    lock::{Holder, Phase},
     program::{
         admin::Finding::{self, Hint},
         observe::{LeaseReader, ObservedStream, explain, get_if_exists, lease::ObservedLease},
@@ -115,7 +115,7 @@ fn unlisted(lease: &ObservedLease) -> Option<Finding> {
 fn stuck(lease: &ObservedLease, now: Timestamp) -> Option<Finding> {
     let holder = &lease.lock.term.as_ref()?.holder;
     if let Phase::Paused { .. } = lease.lock.phase(now) {
-        return explain_pause(lease.stream(), holder).map(Hint);
+        return Holder::of(holder).explain_pause(lease.stream()).map(Hint);
     }
     let left = lease.blocked_until?.duration_since(now).unsigned_abs();
     let (name, namespace) = (lease.name_any(), lease.namespace()?);

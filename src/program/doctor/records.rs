@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{
     LockError, StreamName, Ttl,
-    lock::{backend_of, explain_pause},
+    lock::{Holder, backend_of},
     program::{
         admin::{
             Admin,
@@ -74,7 +74,7 @@ fn stuck(stream: &ObservedStream, now: SystemTime) -> Option<Finding> {
     let remedy = "free it with `leasewarden release --force`";
     let blocks = || long_hold(holder, &format!("the lock of {name}"), left, remedy);
     let is_hold = stream.work.as_ref().is_some_and(|work| work.minimum_hold);
-    let pause = explain_pause(name, holder).map(Hint);
+    let pause = Holder::of(holder).explain_pause(name).map(Hint);
     pause.or_else(|| (left > LONGEST_TTL && !is_hold).then(blocks))
 }
 

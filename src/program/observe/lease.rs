@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     lease::protocol::wire::{self, Component, MarkHash},
-    lock::{FencingToken, LockError, Skips, WorkRecord, pause_reason},
+    lock::{FencingToken, Holder, LockError, Skips, WorkRecord},
     program::{
         admin::HIDDEN,
         text::{printable, shorten},
@@ -77,7 +77,7 @@ impl TryFrom<wire::Lease> for ObservedLease {
         let lock = observation(&lease, takeover);
         // `leaseDurationSeconds` is the holder's TTL rounded up, unless somebody else has raised it.
         let is_own_ttl = |ttl| lease.contender_ttl().saturating_sub(ttl) < Duration::from_secs(1);
-        let is_intended = pause_reason(lease.holder()).is_some()
+        let is_intended = Holder::of(lease.holder()).is_pause()
             || (lock.may_be_minimum_hold() && lease.holder_ttl().is_some_and(is_own_ttl));
         let blocks = is_held && lease.contender_ttl() > LONGEST_TTL && !is_intended;
         Ok(Self {

@@ -11,7 +11,7 @@ use serde::Serialize;
 use crate::{
     FencingToken,
     crd::Ended,
-    lock::{Message, Outcome, Phase, Vacancy, WorkRecord, pause_reason, replica_name},
+    lock::{Holder, Message, Outcome, Phase, Vacancy, WorkRecord},
     program::text::{printable, shorten},
     stores::StoredLock,
 };
@@ -170,12 +170,12 @@ impl Observation {
 impl Term {
     /// Why the stream is paused, and by whom, if this is a pause.
     pub(crate) fn pause(&self) -> Option<&str> {
-        pause_reason(&self.holder)
+        Holder::of(&self.holder).pause()
     }
 
     /// The Pod or host, as the standbys name it. `None` for a pause.
     pub(crate) fn replica(&self) -> Option<&str> {
-        self.pause().is_none().then(|| replica_name(&self.holder))
+        Holder::of(&self.holder).replica()
     }
 
     pub(crate) fn to(&self) -> Option<Timestamp> {

@@ -22,7 +22,7 @@ use crate::{
         CRASH_TAKEOVER, ChangeStreamLeader, ChangeStreamLeaderSpec, ChangeStreamLeaderStatus, Ended, HELD,
         PastLeader, READY, StatusPolicy, WORKING, WorkStatus,
     },
-    lock::{Message, Outcome, Phase, Ttl, WorkRecord, is_endless_pause},
+    lock::{Holder, Message, Outcome, Phase, Ttl, WorkRecord},
 };
 
 /// The label of objects that the operator created.
@@ -241,7 +241,7 @@ pub(crate) fn expiry(stream: &ObservedStream, policy: StatusPolicy) -> Expiry {
         };
     };
     let ttl = lease.lock.ttl.or(lease.duration);
-    if ttl.is_some_and(|ttl| is_endless_pause(&leader.holder, ttl)) {
+    if ttl.is_some_and(|ttl| Holder::of(&leader.holder).is_endless_pause(ttl)) {
         let text = Some("never".to_owned());
         return Expiry { time: None, text };
     }

@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{
     crd::READY,
-    lock::{Skips, pause_reason},
+    lock::{Holder, Skips},
     program::{
         http::STANDBYS_HELP,
         observe::{
@@ -220,7 +220,7 @@ impl<'a> StreamEncoder<'a, '_> {
         let holder = "The instance that leads the stream";
         self.info("stream_holder_info", holder, |stream| {
             let holder = stream.object.status.holder_identity.as_deref()?;
-            let is_hidden = is_public && pause_reason(holder).is_some();
+            let is_hidden = is_public && Holder::of(holder).is_pause();
             Some([("holder", if is_hidden { "paused" } else { holder })])
         })?;
         let transitions = "How often the lock of the stream was acquired";

@@ -32,7 +32,7 @@ use crate::{
     InstanceId, LeaseLockService, LockError, LockService, StreamName, Ttl,
     crd::ChangeStreamLeader,
     lease::Naming,
-    lock::{DECLARED, Phase, chain, is_declared_pause, pause_holder},
+    lock::{DECLARED, Holder, Phase, chain},
     placement::commands::Command,
     program::{
         observe::{
@@ -117,13 +117,15 @@ fn needed_step(controller: &Controller, key: &Key) -> Option<Step> {
     });
     let Some(object) = objects.iter().min_by_key(|object| &object.metadata.name) else {
         return Some(Step::Resume {
-            holder: holder.filter(|holder| is_declared_pause(holder))?.to_owned(),
+            holder: holder
+                .filter(|holder| Holder::of(holder).is_declared_pause())?
+                .to_owned(),
             stream: lease?.stream().to_owned(),
         });
     };
     let stream = &object.spec.stream_name;
     let reason = &object.spec.paused.as_ref()?.reason;
-    let is_done = pause_holder(reason, DECLARED).is_ok_and(|own| holder == Some(own.as_str()));
+    let is_done = Holder::pause_id(reason, DECLARED).is_ok_and(|own| holder == Some(own.as_str()));
     (!is_done).then(|| Step::Pause {
         stream: stream.clone(),
         reason: reason.clone(),
@@ -213,7 +215,7 @@ async fn apply_step(
     let locks = service(controller, key, &stream)?;
     match step {
         Step::Pause { reason, .. } => {
-            let holder = pause_holder(reason, DECLARED)?;
+            let holder = Holder::pause_id(reason, DECLARED)?;
             let mut command = Command::for_any_stream(locks, stream, DECLARED).await?;
             let is_paused = || {
                 let lease = controller.lease(key);

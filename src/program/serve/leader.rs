@@ -11,7 +11,7 @@ use super::{
     json::{Json, StreamPath},
     problem::{Code, Problem},
 };
-use crate::{LockService, lock::pause_reason, support::mutex::lock};
+use crate::{LockService, lock::Holder, support::mutex::lock};
 
 /// How long an answer is used again without asking the API server.
 const CACHE_TTL: Duration = Duration::from_secs(1);
@@ -36,7 +36,7 @@ pub(super) async fn leader(
     }
     let why = match timeout(TIMEOUT, app.locks.lock_state(&stream)).await {
         Ok(Ok(state)) => {
-            let state = state.filter(|state| pause_reason(&state.holder).is_none());
+            let state = state.filter(|state| !Holder::of(&state.holder).is_pause());
             let leader = Leader {
                 token: state.as_ref().and_then(|state| state.token),
                 holder: state.map(|state| state.holder),

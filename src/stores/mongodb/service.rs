@@ -17,8 +17,8 @@ use super::{
 };
 use crate::{
     lock::{
-        Clock, FencingToken, Grant, InstanceId, LockError, LockRequest, LockService, LockState, NotHeld,
-        Operation, StreamName, SystemClock, Ttl, WorkReport, lock_service, pause_reason,
+        Clock, FencingToken, Grant, Holder, InstanceId, LockError, LockRequest, LockService, LockState,
+        NotHeld, Operation, StreamName, SystemClock, Ttl, WorkReport, lock_service,
     },
     stores::{StoredLock, held, micros, work::Entry},
     support::{request_log::log_wait, runtime::runtime, telemetry::LOCK},
@@ -243,7 +243,7 @@ impl Connection {
         // because the next holder may already have a lower one. That is why an acquisition takes three writes.
         let drawn = self.call_with(permit, |store| async {
             let drawn = store.next_token(stream).await;
-            if drawn.is_err() && !only_renews && pause_reason(claim.instance.as_str()).is_none() {
+            if drawn.is_err() && !only_renews && !Holder::of(claim.instance.as_str()).is_pause() {
                 // Free the lock for others, because this instance cannot lead (it may lack a right). A pause stays: it may have replaced a holder.
                 let _ = store.locks.delete_one(claim.record()).await;
             }

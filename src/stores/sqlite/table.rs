@@ -9,8 +9,8 @@ use rusqlite::{Connection, OptionalExtension, Result, Statement, ToSql};
 use super::process_file::has_ended;
 use crate::{
     lock::{
-        Clock, FencingToken, Grant, LockError, LockRequest, LockState, Moment, StreamName, SystemClock,
-        WorkRecord, WorkReport, pause_reason,
+        Clock, FencingToken, Grant, Holder, LockError, LockRequest, LockState, Moment, StreamName,
+        SystemClock, WorkRecord, WorkReport,
     },
     stores::{
         StoredLock, held, micros, millis, time,
@@ -87,7 +87,7 @@ impl Record {
     ///
     /// The clock restarts from zero with the machine. So a record from the future was written before the restart, and its holder is gone.
     pub(super) fn is_before(&self, end: i64) -> bool {
-        if pause_reason(&self.holder).is_some() {
+        if Holder::of(&self.holder).is_pause() {
             // A pause has no process, and outlasts a restart.
             return time(self.expires_at) > Some(SystemTime::now());
         }

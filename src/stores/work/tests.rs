@@ -14,8 +14,8 @@ use crate::{
     LeaseLockService,
     lease::protocol::wire::Lease,
     lock::{
-        FencingToken, InstanceId, LockError, LockRequest, LockService, ManualClock, Message, Operation,
-        Outcome, StreamName, Ttl, WorkRecord, WorkReport, pause_reason,
+        FencingToken, Holder, InstanceId, LockError, LockRequest, LockService, ManualClock, Message,
+        Operation, Outcome, StreamName, Ttl, WorkRecord, WorkReport,
     },
     stores::{
         MongoLockService, RedisLockService, SqliteLockService, StoredLock,
@@ -45,7 +45,7 @@ fn choose(random: &mut Rng, holder: Option<&'static str>, work: Option<&WorkReco
         (Some(holder), 11..16) => (Operation::Renew, holder),
         (Some(holder), _) => (Operation::Release, holder),
     };
-    if pause_reason(instance).is_some() || random.u8(..8) == 0 {
+    if Holder::of(instance).is_pause() || random.u8(..8) == 0 {
         return Step::Send(operation, instance, None);
     }
     let mut report = WorkReport {
@@ -75,7 +75,7 @@ fn choose(random: &mut Rng, holder: Option<&'static str>, work: Option<&WorkReco
 
 /// Leaves out what only Leases keep: finished runs, and how healthy work ended before a release or a pause.
 fn comparable(work: Option<WorkRecord>, holder: Option<&str>) -> Option<WorkRecord> {
-    let has_worker = holder.is_some_and(|holder| pause_reason(holder).is_none());
+    let has_worker = holder.is_some_and(|holder| !Holder::of(holder).is_pause());
     work.filter(|work| has_worker || work.failures > 0)
         .map(|work| WorkRecord {
             finished: 0,
@@ -180,7 +180,7 @@ mod long {
                 if let Step::Send(operation, name, report) = step {
                     let (instance, ttl) = (InstanceId::new(name).unwrap(), Ttl::new(TTL).unwrap());
                     let replaces =
-                        pause_reason(name).is_some() && work.as_ref().is_some_and(|work| work.minimum_hold);
+                        Holder::of(name).is_pause() && work.as_ref().is_some_and(|work| work.minimum_hold);
                     let requests = stores.all().into_iter().zip(tokens).map(async |(store, token)| {
                         let request = LockRequest {
                             report: report.clone(),

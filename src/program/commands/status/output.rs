@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use crate::{
     crd::StatusPolicy,
-    lock::is_endless_pause,
+    lock::Holder,
     program::{
         commands::table::Table,
         observe::{Nodes, ObservedStream, Reader, observation::End, resource, state::StreamState},
@@ -175,7 +175,9 @@ impl<'a> Printer<'a> {
             .since()
             .filter(|_| row.leader().is_some() || row.details.is_some());
         let expires = row.expires_at.map(|expires| match row.holder() {
-            Some(holder) if is_endless_pause(holder, expires.duration_since(now).unsigned_abs()) => {
+            Some(holder)
+                if Holder::of(holder).is_endless_pause(expires.duration_since(now).unsigned_abs()) =>
+            {
                 "never".to_owned()
             }
             _ => between(now, expires),

@@ -5,7 +5,7 @@ use jiff::Timestamp;
 use super::{needed_step, pause_of, permission, refusal};
 use crate::{
     crd::READY,
-    lock::is_declared_pause,
+    lock::Holder,
     program::{
         observe::{
             conditions::{Condition, Reason},
@@ -51,7 +51,7 @@ fn obstacle(
             "Delete this object, and create it again with a leaseName and a streamName that belong together.";
         return is_wanted.then(|| (Reason::LeaseConflict, text.to_owned()));
     }
-    if !is_wanted && !holder.is_some_and(is_declared_pause) {
+    if !is_wanted && !holder.is_some_and(|holder| Holder::of(holder).is_declared_pause()) {
         return None;
     }
     let key = &object.lease();
