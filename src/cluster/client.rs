@@ -41,7 +41,7 @@ use super::{
     pool::Pool,
     route::{Connector, connector},
 };
-use crate::support::{log::emit, mutex::lock, telemetry::LEASE};
+use crate::support::{log::log, mutex::lock, telemetry::LEASE};
 
 const PING: Duration = Duration::from_secs(3);
 
@@ -199,9 +199,7 @@ impl Identity {
                     pool.clear();
                 }
                 Err(error) => {
-                    emit(
-                        move || tracing::warn!(target: LEASE, %error, "cannot use the new client certificate"),
-                    );
+                    log!(warn, target: LEASE, %error, "cannot use the new client certificate");
                 }
             }
         }

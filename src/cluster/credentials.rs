@@ -20,7 +20,7 @@ use tokio::{
 use super::{ClusterError, identity::Credentials, oidc::Oidc, plugin};
 use crate::support::{
     last_logged::{LOG_AGAIN, LastLogged},
-    log::emit,
+    log::log,
     mutex::lock,
     runtime::wait_for,
     telemetry::LEASE,
@@ -204,12 +204,7 @@ async fn replace(
             Err(problem) => {
                 again = Some(PAUSE);
                 if logged.is_due(problem.clone(), LOG_AGAIN) {
-                    emit(move || {
-                        tracing::warn!(
-                            target: LEASE, error = problem,
-                            "could not replace the credentials for the API server. The old ones are used until they expire"
-                        );
-                    });
+                    log!(warn, target: LEASE, error = problem, "could not replace the credentials for the API server. The old ones are used until they expire");
                 }
             }
         }

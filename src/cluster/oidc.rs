@@ -27,7 +27,7 @@ use super::{
     login::{Login, TOKENS, Tokens},
     route::connector,
 };
-use crate::support::{log::emit, mutex::lock, telemetry::LEASE};
+use crate::support::{log::log, mutex::lock, telemetry::LEASE};
 
 /// A setting that we add in memory: the path of the kubeconfig file that defines the user.
 pub(super) const KUBECONFIG: &str = "leasewarden.dev/kubeconfig";
@@ -128,9 +128,9 @@ impl Oidc {
             lock(&ROTATED).insert(self.first.clone(), tokens.clone());
             match spawn_blocking(move || login?.1.save(tokens.clone()).map(|()| tokens)).await? {
                 Ok(tokens) => self.saved = tokens,
-                Err(error) => emit(move || {
-                    tracing::warn!(target: LEASE, %error, "cannot save the new OIDC refresh token in the kubeconfig");
-                }),
+                Err(error) => {
+                    log!(warn, target: LEASE, %error, "cannot save the new OIDC refresh token in the kubeconfig");
+                }
             }
         }
         Ok(())

@@ -8,7 +8,7 @@ use super::elector::LeaderElector;
 use crate::{
     lock::{LockError, LockState, StreamName, Ttl},
     placement::commands::Command,
-    support::{log::emit, telemetry::ELECTION},
+    support::{log::log, telemetry::ELECTION},
 };
 
 /// [This guide](https://github.com/leasewarden/leasewarden/blob/main/docs/spread.md) says which leaders obey these methods. All of them
@@ -33,7 +33,7 @@ impl LeaderElector {
         timeout: Duration,
     ) -> Result<LockState, LockError> {
         let stop = sleep(timeout);
-        let warn = |text: String| emit(move || tracing::warn!(target: ELECTION, "{text}"));
+        let warn = |text: String| log!(warn, target: ELECTION, "{text}");
         self.command(stream.as_ref())
             .await?
             .transfer(to, stop, warn)

@@ -19,7 +19,10 @@ use super::{
 use crate::{
     lock::{InstanceId, InvalidInput, LockError, LockService, StreamName, Ttl, backend_of},
     placement::Replica,
-    support::{log::emit, telemetry::ELECTION},
+    support::{
+        log::{emit, log},
+        telemetry::ELECTION,
+    },
 };
 
 /// The shortest watchdog. A lower value would stop healthy work on a busy machine, and is probably a mistake in the unit.
@@ -247,9 +250,10 @@ impl LeaderElector {
     pub(crate) fn spread(&self, shares_load: bool) {
         match &self.shared.replica {
             Some(replica) => replica.spread(self.settings.ttl, shares_load),
-            None => emit(|| {
-                tracing::warn!(target: ELECTION, "cannot spread streams, because this lock service does not pass on LockService::notes. Leader election goes on without that");
-            }),
+            None => log!(
+                warn, target: ELECTION,
+                "cannot spread streams, because this lock service does not pass on LockService::notes. Leader election goes on without that"
+            ),
         }
     }
 

@@ -9,7 +9,7 @@ use super::{
     validity::LeadershipLost,
     work::Work,
 };
-use crate::support::{log::emit, telemetry::ELECTION};
+use crate::support::{log::log, telemetry::ELECTION};
 
 impl LeaderElectionCoordinator {
     /// Like [`register`](Self::register), for work that returns a `Result`. An error is logged, and the stream shows as `Failing`, unless
@@ -34,11 +34,8 @@ impl LeaderElectionCoordinator {
             async move {
                 if let Err(error) = work.await {
                     // With `#`, anyhow and eyre add the causes.
-                    let stream = leadership.stream().clone();
                     let error = format!("{error:#}");
-                    emit(move || {
-                        tracing::error!(target: ELECTION, %stream, error, "the work for {stream} returned an error");
-                    });
+                    log!(error, target: ELECTION, %stream = leadership.stream(), error, "the work for {stream} returned an error");
                     leadership.returned_error();
                 }
             }

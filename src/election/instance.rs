@@ -45,7 +45,7 @@ use crate::{
     placement::Seat,
     support::{
         backoff::backoff,
-        log::{emit, flush},
+        log::{flush, log},
         telemetry::ELECTION,
     },
 };
@@ -240,17 +240,12 @@ impl Instance {
     }
 
     fn begin(&self, grant: Grant) -> (Leadership, watch::Sender<LeadershipState>) {
-        let stream = self.stream.clone();
-        let instance = self.id.clone();
-        let token = grant.token;
+        let (stream, token) = (&self.stream, grant.token);
         self.settings.listener.notify(|| ElectionEvent::Elected {
             stream: stream.clone(),
             token,
         });
-        emit(move || {
-            let token = token.map(FencingToken::get);
-            tracing::info!(target: ELECTION, %stream, %instance, token, "this process leads {stream}");
-        });
+        log!(info, target: ELECTION, %stream, %instance = self.id, token = token.map(FencingToken::get), "this process leads {stream}");
         let locks = Arc::clone(&self.settings.locks);
         let (leadership, state) = Leadership::new(
             self.stream.clone(),

@@ -18,7 +18,7 @@ use crate::{
     support::{
         backoff::backoff,
         last_logged::{LOG_AGAIN, LastLogged},
-        log::emit,
+        log::log,
         telemetry::ELECTION,
     },
 };
@@ -145,22 +145,16 @@ async fn check_until_granted<F: Future<Output = Result<(), LockError>>>(
         if let LockError::ActionRequired(error) = error {
             state.send_replace(State::Denied(error.clone()));
             if last_logged.is_due(error.clone(), LOG_AGAIN) {
-                emit(
-                    move || tracing::warn!(target: ELECTION, stream, %error, "not ready, because this process could not {action}"),
-                );
+                log!(warn, target: ELECTION, stream, error = display(error), "not ready, because this process could not {action}");
             }
         } else {
-            emit(
-                move || tracing::debug!(target: ELECTION, stream, %error, "cannot check the permissions, trying again"),
-            );
+            log!(debug, target: ELECTION, stream, error = display(error), "cannot check the permissions, trying again");
         }
         failures = failures.saturating_add(1);
         sleep(backoff(BACKOFF, BACKOFF_MAX, failures)).await;
     }
     if let State::Denied(_) = state.send_replace(State::NotDenied) {
-        emit(
-            move || tracing::info!(target: ELECTION, stream, "no permission is missing any more to {action}"),
-        );
+        log!(info, target: ELECTION, stream, "no permission is missing any more to {action}");
     }
 }
 

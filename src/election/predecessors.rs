@@ -19,7 +19,7 @@ use crate::{
     lock::StreamName,
     support::{
         container::{Mounts, Start, first_process_start},
-        log::emit,
+        log::log,
         mutex::lock,
         process_lock::{ProcessLock, open_ended},
         telemetry::ELECTION,
@@ -180,9 +180,7 @@ impl Container {
                 slot,
             }),
             Err(error) => {
-                emit(move || {
-                    tracing::debug!(target: ELECTION, %error, "cannot write to {FOLDER}, so a restart of this container will not free its lock");
-                });
+                log!(debug, target: ELECTION, %error, "cannot write to {FOLDER}, so a restart of this container will not free its lock");
                 None
             }
         }

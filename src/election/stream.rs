@@ -20,7 +20,7 @@ use super::{
 };
 use crate::{
     lock::{FencingToken, LockError, StreamName},
-    support::{backoff::backoff, log::emit, telemetry::ELECTION},
+    support::{backoff::backoff, log::log, telemetry::ELECTION},
 };
 
 /// Whether the work of a stream runs on one instance or on all.
@@ -274,7 +274,7 @@ impl RegisteredStream {
     }
 
     fn warn_of_dropped_work(&self) {
-        let stream = self.name.clone();
+        let stream = &self.name;
         let drain = self.drain_timeout();
         let advice = if self.shutdown.abort_work.is_cancelled() {
             "the limit of the shutdown. To give it more time, raise drain_timeout, and the limit if you pass one".to_owned()
@@ -284,9 +284,7 @@ impl RegisteredStream {
         } else {
             format!("{drain:?} of the request to stop. To give it more time, raise drain_timeout")
         };
-        emit(
-            move || tracing::warn!(target: ELECTION, %stream, "the work for {stream} was cancelled, because it did not end within {advice}"),
-        );
+        log!(warn, target: ELECTION, %stream, "the work for {stream} was cancelled, because it did not end within {advice}");
     }
 
     /// Sets the status to standby after a stall. `run` cannot do that while the work blocks its thread. Never completes.
@@ -307,11 +305,7 @@ impl RegisteredStream {
             .try_into_panic()
             .unwrap_or_else(|error| Box::new(error.to_string()));
         let text = panic_message(payload);
-        let stream = self.name.clone();
-        let panic = text.clone();
-        emit(
-            move || tracing::error!(target: ELECTION, %stream, error = panic, "the work for {stream} panicked"),
-        );
+        log!(error, target: ELECTION, %stream = self.name, error = text.clone(), "the work for {stream} panicked");
         WorkEnd::Panicked(text)
     }
 

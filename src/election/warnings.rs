@@ -4,10 +4,11 @@
 use std::{collections::HashMap, sync::Mutex};
 
 use tokio::time::Instant;
+use tracing::field::display;
 
 use crate::{
     lock::{LockError, StreamName},
-    support::{last_logged::LOG_AGAIN, log::emit, mutex::lock, telemetry::ELECTION},
+    support::{last_logged::LOG_AGAIN, log::log, mutex::lock, telemetry::ELECTION},
 };
 
 /// How many streams may warn within [`LOG_AGAIN`].
@@ -30,17 +31,15 @@ impl RetryWarnings {
     /// last warning.
     pub(super) fn log(&self, stream: &StreamName, error: &LockError, what: &'static str) {
         let mut states = lock(&self.0);
-        let stream = stream.clone();
-        let error = error.clone();
         let state = states.entry(what).or_default();
         // Always warn of `ActionRequired`, because it may affect only this stream.
-        if matches!(error, LockError::ActionRequired(_)) || state.may_warn(&stream) {
+        if matches!(error, LockError::ActionRequired(_)) || state.may_warn(stream) {
             let count = std::mem::take(&mut state.suppressed);
             let suppressed = if count > 0 { Some(count) } else { None };
-            emit(move || tracing::warn!(target: ELECTION, %stream, suppressed, %error, "{what}"));
+            log!(warn, target: ELECTION, %stream, suppressed, error = display(error.clone()), "{what}");
         } else {
             state.suppressed += 1;
-            emit(move || tracing::debug!(target: ELECTION, %stream, %error, "{what}"));
+            log!(debug, target: ELECTION, %stream, %error, "{what}");
         }
     }
 }

@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{
     lock::Clock,
-    support::{last_logged::LastLogged, log::emit, mutex::lock, telemetry::LEASE},
+    support::{last_logged::LastLogged, log::log, mutex::lock, telemetry::LEASE},
 };
 
 /// The most Leases that are watched by name. The watches share one connection, and an API server allows 100 requests on a connection.
@@ -111,12 +111,10 @@ impl NamedWatches {
     fn warn(&self, error: String) {
         if lock(&self.warned).is_due((), WARN_AGAIN) {
             let namespace = self.client.default_namespace().to_owned();
-            emit(move || {
-                tracing::warn!(
-                    target: LEASE, namespace, error,
-                    "missing permission: list and watch leases.coordination.k8s.io. Until you grant it, each standby sends a request every second"
-                );
-            });
+            log!(
+                warn, target: LEASE, namespace, error,
+                "missing permission: list and watch leases.coordination.k8s.io. Until you grant it, each standby sends a request every second"
+            );
         }
     }
 }

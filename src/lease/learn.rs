@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     lock::{InstanceId, LockError, Moment, StreamName},
-    support::{log::emit, mutex::lock, telemetry::LEASE},
+    support::{log::log, mutex::lock, telemetry::LEASE},
 };
 
 /// The most Leases whose names are logged. This bounds memory, because a program may use millions of streams over time.
@@ -62,11 +62,8 @@ impl LeaseLockService {
             return;
         }
         if announced.len() < ANNOUNCED_MAX && announced.insert(Arc::clone(&lease)) {
-            let namespace = self.namespace().to_owned();
-            let server = Arc::clone(&self.server);
-            emit(
-                move || tracing::info!(target: LEASE, %stream, %lease, "the lock of {stream} is the Lease {lease} in the namespace {namespace} at {server}"),
-            );
+            let (namespace, server) = (self.namespace(), &self.server);
+            log!(info, target: LEASE, %stream, %lease, "the lock of {stream} is the Lease {lease} in the namespace {namespace} at {server}");
         }
     }
 

@@ -18,7 +18,7 @@ use tokio::{sync::Mutex, task::spawn_blocking, time::timeout};
 use super::protocol::wire::MarkHash;
 use crate::support::{
     container::{Mounts, TERMINATION_LOG},
-    log::emit,
+    log::log,
     telemetry::LEASE,
 };
 
@@ -55,7 +55,7 @@ pub(super) async fn of_this_container() -> Option<MarkHash> {
         Err(elapsed) => elapsed.into(),
     };
     WARNING.call_once(|| {
-        emit(move || tracing::warn!(target: LEASE, %error, "crash takeover cannot use {TERMINATION_LOG}, so the operator will not release the lock after a crash"));
+        log!(warn, target: LEASE, %error, "crash takeover cannot use {TERMINATION_LOG}, so the operator will not release the lock after a crash");
     });
     None
 }

@@ -9,7 +9,7 @@ use std::{pin::pin, time::Duration};
 use tokio::time::{Instant, timeout};
 
 use super::api::{Api, Reply};
-use crate::support::{last_logged::LastLogged, log::emit, mutex::lock, telemetry::LEASE};
+use crate::support::{last_logged::LastLogged, log::log, mutex::lock, telemetry::LEASE};
 
 /// A write that takes longer than this is slow.
 const SLOW: Duration = Duration::from_secs(2);
@@ -35,21 +35,17 @@ pub(super) async fn warn_if_slow(api: &Api, lease: &str, reply: impl Future<Outp
         return reply;
     }
     if let Some((lease, took)) = take_quick_read() {
-        emit(move || {
-            tracing::warn!(
-                target: LEASE, lease,
-                "another write of this Lease has had no reply for {SLOW:?}, but a read took only {took:.0?}. The usual cause \
-                 is an admission webhook that does not answer. List them with: kubectl get \
-                 validatingwebhookconfigurations,mutatingwebhookconfigurations"
-            );
-        });
+        log!(
+            warn, target: LEASE, lease,
+            "another write of this Lease has had no reply for {SLOW:?}, but a read took only {took:.0?}. The usual cause \
+             is an admission webhook that does not answer. List them with: kubectl get \
+             validatingwebhookconfigurations,mutatingwebhookconfigurations"
+        );
     // Do not warn during an overload, which has a warning of its own.
     } else if !api.admission.is_overloaded() && lock(&api.slow).warned.is_due((), EVERY) {
         let name = lease.to_owned();
         let began = Instant::now();
-        emit(
-            move || tracing::warn!(target: LEASE, lease = name, "the API server has not answered for {SLOW:?}"),
-        );
+        log!(warn, target: LEASE, lease = name, "the API server has not answered for {SLOW:?}");
         // Time a read while the write is pending. Drop the read if the write ends first: its reply would show only that a stall is over.
         tokio::select! {
             biased;

@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{
     lock::{FencingToken, Holder, InstanceId, LockError, Moment, Operation, StreamName},
-    support::{last_logged::LastLogged, log::emit, mutex::lock, telemetry::LEASE},
+    support::{last_logged::LastLogged, log::log, mutex::lock, telemetry::LEASE},
 };
 
 /// How long the twin still counts as held after it was last seen held, so that its own standbys can take over first.
@@ -60,12 +60,9 @@ impl Twin {
     /// Warns once for each holder.
     fn warn(&self, seen: &mut Seen, holder: &str, problem: &'static str) {
         if seen.warned.is_due(holder.to_owned(), Duration::MAX) {
-            let stream = seen.known.stream().clone();
             let lease = self.lease.clone();
             let holder = holder.to_owned();
-            emit(
-                move || tracing::warn!(target: LEASE, %stream, lease, holder, "the Lease {lease} is held {problem} {EXACT_NAME}"),
-            );
+            log!(warn, target: LEASE, %stream = seen.known.stream(), lease, holder, "the Lease {lease} is held {problem} {EXACT_NAME}");
         }
     }
 }

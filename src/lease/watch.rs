@@ -25,7 +25,7 @@ use crate::{
     support::{
         backoff::backoff,
         last_logged::{LOG_AGAIN, LastLogged},
-        log::emit,
+        log::log,
         mutex::lock,
         request_log::{Subject, logged},
         retry_after::obeying_retry_after,
@@ -144,18 +144,15 @@ pub(super) async fn watch(
             error => {
                 let error = chain(&error);
                 // The API server may just be restarting, so warn only after a few failures, or if it reports an error of its own.
-                let warns = (failures == 5 || (failures == 1 && code == Some(500)))
-                    && last_logged.is_due((), LOG_AGAIN);
-                emit(move || {
-                    if warns {
-                        tracing::warn!(
-                            target: LEASE, namespace, error,
-                            "cannot watch leases. Until this works, a standby notices a release only when the lock would have expired"
-                        );
-                    } else {
-                        tracing::debug!(target: LEASE, namespace, error, "watching leases failed, trying again");
-                    }
-                });
+                let lasts = failures == 5 || (failures == 1 && code == Some(500));
+                if lasts && last_logged.is_due((), LOG_AGAIN) {
+                    log!(
+                        warn, target: LEASE, namespace, error,
+                        "cannot watch leases. Until this works, a standby notices a release only when the lock would have expired"
+                    );
+                } else {
+                    log!(debug, target: LEASE, namespace, error, "watching leases failed, trying again");
+                }
                 sleep(backoff(BACKOFF_MIN, BACKOFF_MAX, failures)).await;
             }
         }

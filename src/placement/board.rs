@@ -7,7 +7,7 @@ use tokio::time::Instant;
 use super::note::{CLAIMS_MARKER, Claim, Note, claims_in};
 use crate::{
     lock::{Backend, LockError, NOTE_LIFE, NOTE_MEMORY, REPLICAS_MAX, StoredNote},
-    support::{log::emit, telemetry::ELECTION},
+    support::{log::log, telemetry::ELECTION},
 };
 
 /// How often a note is written if it does not change.
@@ -113,9 +113,7 @@ impl Board {
         };
         if !std::mem::replace(&mut self.has_warned, true) {
             let slot = stored.slot;
-            emit(move || {
-                tracing::warn!(target: ELECTION, error, "ignoring the note of replica {slot}, which cannot be read");
-            });
+            log!(warn, target: ELECTION, error, "ignoring the note of replica {slot}, which cannot be read");
         }
         None
     }

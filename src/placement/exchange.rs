@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use super::{board::Board, note::STREAMS_MAX, state::State, view::View};
 use crate::{
     lock::{Backend, LockError, NOTE_LIFE},
-    support::{backoff::backoff, last_logged::LastLogged, log::emit, mutex::lock, telemetry::ELECTION},
+    support::{backoff::backoff, last_logged::LastLogged, log::log, mutex::lock, telemetry::ELECTION},
 };
 
 /// The interval at which a replica reads the notes, if it needs them. It writes its own note at most this often.
@@ -87,7 +87,7 @@ impl Exchange {
                     || board.is_full()
                     || (is_refused && !lock(&self.state).full_note().leads.is_empty());
                 if is_news && logged.is_due((), WARN_AGAIN) {
-                    self.log(error);
+                    self.log(&error);
                 }
             }
             select! {
@@ -125,9 +125,7 @@ impl Exchange {
             *next_move = due + PACE;
             tokio::spawn(async move {
                 sleep_until(due).await;
-                emit(move || {
-                    tracing::info!(target: ELECTION, %stream, "stopping {stream}, because it is being moved or paused");
-                });
+                log!(info, target: ELECTION, %stream, "stopping {stream}, because it is being moved or paused");
                 stop();
             });
         }
@@ -150,14 +148,12 @@ impl Exchange {
                 )));
             }
             if let Some(stream) = state.stream_of_namesake(now) {
-                let name = note.name.clone();
-                emit(move || {
-                    tracing::warn!(
-                        target: ELECTION, %stream,
-                        "another process named {name:?} competes for {stream}. Both count as one replica, so no streams are spread between \
-                         them. If they run on different machines, give each machine its own host name or POD_NAME"
-                    );
-                });
+                let name = &note.name;
+                log!(
+                    warn, target: ELECTION, %stream,
+                    "another process named {name:?} competes for {stream}. Both count as one replica, so no streams are spread between \
+                     them. If they run on different machines, give each machine its own host name or POD_NAME"
+                );
             }
             // Back off after a predecessor's crash, so that a replica in a crash loop does not claim its share at each restart.
             if inherit_until.is_some_and(|until| now < until)
@@ -174,18 +170,12 @@ impl Exchange {
         board.write(&note).await
     }
 
-    fn log(&self, error: LockError) {
-        let spreads = lock(&self.state).settled_at.is_some();
-        emit(move || {
-            if spreads {
-                tracing::warn!(target: ELECTION, %error, "cannot spread streams. Leader election goes on without that");
-            } else {
-                // This is not a warning, because a Role that lists its Leases by name forbids reading the notes on purpose.
-                tracing::info!(
-                    target: ELECTION, %error,
-                    "`pause` and `transfer` cannot stop this replica, because it cannot read their requests"
-                );
-            }
-        });
+    fn log(&self, error: &LockError) {
+        if lock(&self.state).settled_at.is_some() {
+            log!(warn, target: ELECTION, %error, "cannot spread streams. Leader election goes on without that");
+        } else {
+            // This is not a warning, because a Role that lists its Leases by name forbids reading the notes on purpose.
+            log!(info, target: ELECTION, %error, "`pause` and `transfer` cannot stop this replica, because it cannot read their requests");
+        }
     }
 }

@@ -51,12 +51,12 @@ fn held(lock: LockState) -> LockError {
 /// The error of a failed check for readiness. Anybody may ask a probe for its text, so only the log gets the store's address and reply.
 #[cfg(any(feature = "mongodb", feature = "redis"))]
 fn for_probe(error: LockError) -> LockError {
-    use crate::support::{log::emit, telemetry::LOCK};
+    use crate::support::{log::log, telemetry::LOCK};
 
     let LockError::ActionRequired(refusal) = error else {
         return error;
     };
-    emit(move || tracing::warn!(target: LOCK, "{refusal}"));
+    log!(warn, target: LOCK, "{refusal}");
     LockError::ActionRequired("the store refuses a test write. The log has its reply".to_owned())
 }
 

@@ -8,7 +8,7 @@ use std::{collections::HashMap, mem, sync::Mutex, time::Duration};
 use super::{StoredLock, held};
 use crate::{
     lock::{Clock, LockError, LockRequest, LockState, Moment, Phase, SystemClock},
-    support::{log::emit, mutex::lock, telemetry::LOCK},
+    support::{log::log, mutex::lock, telemetry::LOCK},
 };
 
 /// The fields `sent` and `validUntil` of a lock: the grant of its last write, in microseconds on the holder's clock.
@@ -105,12 +105,7 @@ impl Sightings {
         };
         if seen.is_lost && !mem::replace(&mut seen.is_logged, true) {
             let (stream, left) = (request.stream.clone(), seen.until.since(now));
-            emit(move || {
-                tracing::warn!(
-                    target: LOCK, %stream,
-                    "the store has lost the lock of {stream}, whose leader may still work. This process waits for up to {left:.0?}"
-                );
-            });
+            log!(warn, target: LOCK, %stream, "the store has lost the lock of {stream}, whose leader may still work. This process waits for up to {left:.0?}");
         }
         Err(held(seen.leader.clone()))
     }

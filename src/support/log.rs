@@ -21,6 +21,20 @@ type Event = Box<dyn FnOnce() + Send>;
 /// How many events wait for a slow subscriber.
 const QUEUE: usize = 4096;
 
+/// Logs as the macros of `tracing` do, but through [`emit`]: `log!(warn, target: ELECTION, %stream = self.stream, token, "{stream} is late")`.
+///
+/// The message and the fields with `%`, which come first, become strings at once. So they may borrow.
+macro_rules! log {
+    ($level:ident, target: $target:expr, $(%$shown:ident $(= $text:expr)?,)* $($field:ident $(= $value:expr)?,)* $message:literal $(, $argument:expr)*) => {{
+        $($(let $shown = &$text;)?)*
+        $($(let $field = $value;)?)*
+        let message = format!($message $(, $argument)*);
+        $(let $shown = $shown.to_string();)*
+        $crate::support::log::emit(move || tracing::$level!(target: $target, $(%$shown,)* $($field,)* "{message}"));
+    }};
+}
+pub(crate) use log;
+
 /// Runs `event` soon, on the logging thread, in the order of the calls. If the queue is full, the event is dropped. A later log
 /// line then says how many are missing.
 pub(crate) fn emit(event: impl FnOnce() + Send + 'static) {

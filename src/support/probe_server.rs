@@ -15,7 +15,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{
     last_logged::{LOG_AGAIN, LastLogged},
-    log::emit,
+    log::log,
     telemetry::ELECTION,
 };
 
@@ -58,9 +58,7 @@ pub(crate) async fn serve<F, B>(
             }
             Err(error) => {
                 if last_logged.is_due((), LOG_AGAIN) {
-                    emit(
-                        move || tracing::warn!(target: ELECTION, %error, "cannot accept a connection for the probes, trying again"),
-                    );
+                    log!(warn, target: ELECTION, %error, "cannot accept a connection for the probes, trying again");
                 }
                 sleep(ACCEPT_BACKOFF).await;
             }

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use tracing::level_filters::LevelFilter;
 
 use super::{
-    log::emit,
+    log::{emit, log},
     telemetry::{LEASE, LOCK},
 };
 
@@ -22,8 +22,7 @@ pub(crate) fn is_enabled() -> bool {
 /// Logs why the next request for the lock of `stream` is not sent yet.
 pub(crate) fn log_wait(stream: &impl Display, cause: impl Display) {
     if is_enabled() {
-        let (stream, cause) = (stream.to_string(), cause.to_string());
-        emit(move || tracing::debug!(target: LOCK, %stream, "waiting, because {cause}"));
+        log!(debug, target: LOCK, %stream, "waiting, because {cause}");
     }
 }
 

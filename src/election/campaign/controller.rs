@@ -26,7 +26,7 @@ use crate::{
         signals::{shutdown_limit, stop_signal},
         stream::panic_message,
     },
-    support::{log::emit, telemetry::ELECTION},
+    support::{log::log, telemetry::ELECTION},
 };
 
 /// How long to wait for a signal after the controller has ended, before reporting an error. Tokio wakes signal listeners one by
@@ -202,10 +202,7 @@ impl Election {
         }
         let mut resign = pin!(self.resign(self.shutdown_limit()));
         let mut second_signal = pin!(second_signal.fuse());
-        let stream = self.0.stream.clone();
-        emit(
-            move || tracing::info!(target: ELECTION, %stream, "shutting down, once the running reconciles have finished"),
-        );
+        log!(info, target: ELECTION, %stream = self.0.stream, "shutting down, once the running reconciles have finished");
         loop {
             select! {
                 biased;
@@ -232,10 +229,7 @@ impl Election {
                     return ended.map_err(|panic| ControllerError::Panicked(panic_message(panic)));
                 }
             }
-            let stream = self.0.stream.clone();
-            emit(
-                move || tracing::info!(target: ELECTION, %stream, "the outage is over. Restarting the controller, so that its cache is current"),
-            );
+            log!(info, target: ELECTION, %stream = self.0.stream, "the outage is over. Restarting the controller, so that its cache is current");
         }
     }
 
@@ -287,11 +281,8 @@ impl Election {
                 _ => "the controller has ended",
             });
         }
-        let stream = self.0.stream.clone();
         let error = error.to_string();
-        emit(
-            move || tracing::error!(target: ELECTION, %stream, error, "resigning, because the controller does not run"),
-        );
+        log!(error, target: ELECTION, %stream = self.0.stream, error, "resigning, because the controller does not run");
     }
 
     fn shutdown_limit(&self) -> Duration {

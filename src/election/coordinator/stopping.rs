@@ -16,7 +16,7 @@ use crate::{
     },
     lock::StreamName,
     support::{
-        log::{emit, flush},
+        log::{flush, log},
         mutex::lock,
         telemetry::ELECTION,
     },
@@ -81,7 +81,7 @@ impl LeaderElectionCoordinator {
             left = shutdown.begun() => Some(left),
             () = signal => None,
         };
-        emit(|| tracing::info!(target: ELECTION, "shutting down, once the running work has finished"));
+        log!(info, target: ELECTION, "shutting down, once the running work has finished");
         let stopped = async {
             match limit_of_caller {
                 // Another task has called `shutdown`, so only wait. A second call would override its pacing and its timeout.
@@ -94,9 +94,9 @@ impl LeaderElectionCoordinator {
             result = stopped => result,
             never = self.cancel_work_on(second_signal) => match never {},
         };
-        if let Err(error) = result.clone() {
+        if let Err(error) = &result {
             // Log the error too: if work blocks a thread, the runtime cannot shut down, and `main` never prints its result.
-            emit(move || tracing::error!(target: ELECTION, "{error}"));
+            log!(error, target: ELECTION, "{error}");
         }
         flush().await;
         Ok(result?)

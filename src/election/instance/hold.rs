@@ -16,7 +16,7 @@ use crate::{
         Grant, LockError, LockRequest, LockState, Moment, NotHeld, Operation, Ttl, WorkReport, backend_of,
         send,
     },
-    support::{log::emit, request_log::log_wait, telemetry::ELECTION},
+    support::{log::log, request_log::log_wait, telemetry::ELECTION},
 };
 
 /// The minimum timeout of each request in [`Instance::restore`], so that the reply has time to arrive even with a short TTL.
@@ -138,12 +138,12 @@ impl Instance {
             () = self.clock().sleep_until(hold.end) => None,
             answer = tries => Some(answer),
         };
-        let stream = self.stream.clone();
+        let stream = &self.stream;
         match answer {
             Some(Ok(())) => {}
-            Some(Err(error)) => emit(move || {
-                tracing::warn!(target: ELECTION, %stream, "could not record how the job has ended: {stream} is now {error}");
-            }),
+            Some(Err(error)) => {
+                log!(warn, target: ELECTION, %stream, "could not record how the job has ended: {stream} is now {error}");
+            }
             // The hold is over. Release the lock, because an unanswered acquisition may still be applied, and would block the
             // next run.
             None => self.release(&hold.report, false).await,

@@ -5,7 +5,7 @@ use tokio::time::{Instant, sleep};
 use super::Instance;
 use crate::{
     lock::{LockError, LockRequest, Operation, WorkReport, send},
-    support::{log::emit, telemetry::ELECTION},
+    support::{log::log, telemetry::ELECTION},
 };
 
 impl Instance {
@@ -32,23 +32,21 @@ impl Instance {
             if error.is_definite() || clock.now() >= expired {
                 return;
             }
-            let stream = self.stream.clone();
+            let stream = &self.stream;
             // Warn again when the kind of error changes, so that an earlier timeout does not hide a missing permission.
             let is_refused = matches!(error, LockError::ActionRequired(_));
             let is_new_error = was_refused != Some(is_refused);
             was_refused = Some(is_refused);
             if is_held && is_new_error {
                 let message = "could not release the lock, so standbys may wait until it expires";
-                self.shared.retry_warnings.log(&stream, &error, message);
+                self.shared.retry_warnings.log(stream, &error, message);
             } else {
                 let suffix = if time_left.is_zero() {
                     "giving up"
                 } else {
                     "trying again"
                 };
-                emit(
-                    move || tracing::debug!(target: ELECTION, %stream, %error, "could not release the lock, {suffix}"),
-                );
+                log!(debug, target: ELECTION, %stream, %error, "could not release the lock, {suffix}");
             }
             if time_left.is_zero() {
                 return;

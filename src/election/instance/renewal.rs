@@ -17,7 +17,7 @@ use crate::{
         work::Work,
     },
     lock::{Grant, LockError, Message, Moment, NotHeld, Operation, WorkReport, granted, send},
-    support::{log::emit, telemetry::ELECTION},
+    support::{log::log, telemetry::ELECTION},
 };
 
 /// A renewal that fails this late has probably timed out. So a loss names the error of an earlier try.
@@ -179,13 +179,10 @@ impl Instance {
         let should_warn = ignores_stop && !*has_warned;
         *has_warned = ignores_stop;
         if should_warn {
-            let stream = self.stream.clone();
-            emit(move || {
-                tracing::warn!(
-                    target: ELECTION, %stream,
-                    "the work for {stream} was asked to stop, but has neither ended nor shown progress for {ttl}. It keeps the lock until the work ends, or a watchdog ends it"
-                );
-            });
+            log!(
+                warn, target: ELECTION, %stream = self.stream,
+                "the work for {stream} was asked to stop, but has neither ended nor shown progress for {ttl}. It keeps the lock until the work ends, or a watchdog ends it"
+            );
         }
         report
     }
@@ -253,9 +250,7 @@ impl Instance {
         self.settings
             .listener
             .notify(|| ElectionEvent::Lost(lost.clone()));
-        let stream = self.stream.clone();
-        let instance = self.id.clone();
-        emit(move || tracing::warn!(target: ELECTION, %stream, %instance, "{lost}"));
+        log!(warn, target: ELECTION, %stream = self.stream, %instance = self.id, "{lost}");
     }
 
     /// Logs an error if the work outlasts the grant that ends at `valid_until`.
@@ -265,11 +260,10 @@ impl Instance {
         tokio::select! {
             () = state.closed() => {}
             () = self.clock().sleep_until(late) => {
-                let stream = self.stream.clone();
-                emit(move || tracing::error!(
-                    target: ELECTION, %stream,
+                log!(
+                    error, target: ELECTION, %stream = self.stream,
                     "this process no longer leads {stream}, but its work may still run: a clone of the Leadership has not been dropped yet, or the work blocks its thread"
-                ));
+                );
             }
         }
     }

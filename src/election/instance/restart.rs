@@ -8,7 +8,7 @@ use super::Instance;
 use crate::{
     election::predecessors::{Container, Listed},
     lock::{InstanceId, LockError, LockRequest, Operation, WorkReport, send},
-    support::{log::emit, request_log::log_wait, telemetry::ELECTION},
+    support::{log::log, request_log::log_wait, telemetry::ELECTION},
 };
 
 /// Lets a standby win the freed lock. This container may crash again, and the kubelet would then wait 10 s before it restarts it.
@@ -40,10 +40,7 @@ impl Instance {
             ..LockRequest::new(Operation::Release, &self.stream, &holder, self.settings.ttl)
         };
         send(&*self.settings.locks, request).await?;
-        let stream = self.stream.clone();
-        emit(move || {
-            tracing::info!(target: ELECTION, %stream, "{holder} crashed before this container restarted, so its lock is released");
-        });
+        log!(info, target: ELECTION, %stream = self.stream, "{holder} crashed before this container restarted, so its lock is released");
         if !self.call.wait.is_zero() {
             log_wait(
                 &self.stream,

@@ -19,7 +19,7 @@ use crate::{
     placement::Seat,
     support::{
         last_logged::{LOG_AGAIN, LastLogged},
-        log::emit,
+        log::log,
         mutex::lock,
         request_log::log_wait,
         telemetry::ELECTION,
@@ -276,9 +276,7 @@ impl Instance {
     fn log_standby(&self, last: &mut Logged, error: &LockError) {
         if let LockError::Held { holder, .. } = error {
             if last.is_due(Some(holder.clone()), Duration::MAX) {
-                let stream = self.stream.clone();
-                let error = error.clone();
-                emit(move || tracing::info!(target: ELECTION, %stream, "standing by: {stream} is {error}"));
+                log!(info, target: ELECTION, %stream = self.stream, "standing by: {stream} is {error}");
             }
         } else if last.is_due(None, LOG_AGAIN) {
             self.shared

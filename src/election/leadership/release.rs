@@ -9,7 +9,7 @@ use super::{Leadership, Shared, WeakLeadership};
 use crate::{
     election::{StopReason, exit},
     lock::StreamName,
-    support::{log::emit, telemetry::ELECTION},
+    support::{log::log, telemetry::ELECTION},
 };
 
 /// A release that waits longer than this for a clone logs a warning.
@@ -77,11 +77,6 @@ impl Drop for Shared {
 async fn warn_of_lingering_clone(leadership: WeakLeadership, stream: StreamName) {
     sleep(CLONE_WARNING_DELAY).await;
     if leadership.clones_exist() {
-        emit(move || {
-            tracing::warn!(
-                target: ELECTION, %stream,
-                "the release of {stream} still waits for a clone of the Leadership. Drop each clone when its work has ended"
-            );
-        });
+        log!(warn, target: ELECTION, %stream, "the release of {stream} still waits for a clone of the Leadership. Drop each clone when its work has ended");
     }
 }

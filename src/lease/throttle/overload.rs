@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use super::window::TARGET;
 use crate::{
     lock::Ttl,
-    support::{log::emit, telemetry::LEASE},
+    support::{log::log, telemetry::LEASE},
 };
 
 /// For how long all writes must have seemed to queue, before a timeout begins an overload. A latency spike is over sooner.
@@ -82,7 +82,7 @@ impl Detector {
                 || it.began.elapsed() >= COOL_DOWN * 10
         };
         if self.overload.take_if(is_over).is_some() {
-            emit(|| tracing::info!(target: LEASE, "this process no longer holds back acquisitions"));
+            log!(info, target: LEASE, "this process no longer holds back acquisitions");
         }
         self.overload.as_mut()
     }
@@ -181,7 +181,7 @@ impl Detector {
                 last_congestion: now,
                 last_delay: now,
             });
-            emit(|| tracing::warn!(target: LEASE, "{OVERLOAD}"));
+            log!(warn, target: LEASE, "{OVERLOAD}");
         }
     }
 

@@ -20,7 +20,7 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-use crate::support::{last_logged::LastLogged, log::emit, mutex::lock, telemetry::LEASE};
+use crate::support::{last_logged::LastLogged, log::log, mutex::lock, telemetry::LEASE};
 
 const SLOTS_MIN: usize = 16;
 const SLOTS_MAX: usize = 256;
@@ -107,12 +107,10 @@ impl Window {
                 break;
             }
             if n > 0 && state.warned.is_due((), WARN_AGAIN) {
-                emit(|| {
-                    tracing::warn!(
-                        target: LEASE,
-                        "this process delays its renewals, because the API server is slow to answer so many at once. Raise the TTL or use fewer streams if that lasts"
-                    );
-                });
+                log!(
+                    warn, target: LEASE,
+                    "this process delays its renewals, because the API server is slow to answer so many at once. Raise the TTL or use fewer streams if that lasts"
+                );
             }
         }
         None

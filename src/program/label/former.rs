@@ -19,7 +19,7 @@ use crate::{
     program::targets,
     support::{
         last_logged::{LOG_AGAIN, LastLogged},
-        log::emit,
+        log::log,
     },
 };
 
@@ -87,7 +87,7 @@ impl Labeler {
             };
             // A conflict usually means that the former leader has just removed its label itself.
             if !matches!(error, Error::Conflict) && last_logged.is_due(discriminant(&error), log_again) {
-                error.log(format!(
+                error.log(&format!(
                     "cannot remove the label {label} from former leaders, so a frozen one would stay behind its Service"
                 ));
             }
@@ -113,9 +113,9 @@ impl Labeler {
                 continue;
             }
             match self.pods.unlabel(&pod, &labels).await {
-                Ok(()) => emit(
-                    move || tracing::info!(target: targets::LABEL, "removed the label from {name}, a former leader"),
-                ),
+                Ok(()) => {
+                    log!(info, target: targets::LABEL, "removed the label from {name}, a former leader");
+                }
                 Err(Error::NotFound) => {}
                 // A policy may refuse only this Pod, so avoid the long backoff that follows a forbidden `list`.
                 Err(error @ Error::Forbidden(_)) => result = Err(Error::Other(error.to_string())),

@@ -20,7 +20,7 @@ use crate::{
     election::Permissions,
     lease::{Naming, lease_name},
     program::{options::store::Store, targets, usage::usage},
-    support::log::{emit, flush},
+    support::log::{flush, log},
 };
 
 /// How long an exit waits until the labels are removed.
@@ -111,9 +111,7 @@ impl LabelTask {
     pub(crate) async fn stop(self) {
         self.stop.cancel();
         if timeout(STOP_TIMEOUT, self.task).await.is_err() {
-            emit(
-                || tracing::warn!(target: targets::LABEL, "could not update the labels of this Pod before the exit"),
-            );
+            log!(warn, target: targets::LABEL, "could not update the labels of this Pod before the exit");
             flush().await;
         }
     }

@@ -13,7 +13,7 @@ use crate::{
     program::targets,
     support::{
         last_logged::{LOG_AGAIN, LastLogged},
-        log::emit,
+        log::log,
     },
 };
 
@@ -44,7 +44,7 @@ impl Labeler {
                         written = Some(wanted);
                     }
                     Err(error) if last_logged.is_due(error.to_string(), LOG_AGAIN) => {
-                        error.log(format!(
+                        error.log(&format!(
                             "cannot update the labels of the Pod {}. Trying again",
                             self.pods.own
                         ));
@@ -98,7 +98,6 @@ impl Labeler {
 /// Logs each label that the Pod has just received, because users cannot guess the label of a stream whose name is encoded.
 fn log_new(written: &Labels, announced: &Labels) {
     for label in written.keys().filter(|label| !announced.contains_key(*label)) {
-        let text = format!("a Service can select the leader with {label}=true");
-        emit(move || tracing::info!(target: targets::LABEL, "{text}"));
+        log!(info, target: targets::LABEL, "a Service can select the leader with {label}=true");
     }
 }

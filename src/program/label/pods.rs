@@ -15,7 +15,7 @@ use crate::{
     cluster::rejected_credentials,
     lock::{LockError, chain},
     program::targets,
-    support::log::emit,
+    support::log::log,
 };
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -41,9 +41,9 @@ pub(super) enum Error {
 }
 
 impl Error {
-    pub(super) fn log(&self, text: String) {
+    pub(super) fn log(&self, text: &str) {
         let error = self.to_string();
-        emit(move || tracing::warn!(target: targets::LABEL, error, "{text}"));
+        log!(warn, target: targets::LABEL, error, "{text}");
     }
 }
 

@@ -43,7 +43,7 @@ use crate::{
     election::{Ending, StopReason},
     lock::{Clock, Moment, SystemClock},
     program::{options::inherit, targets},
-    support::log::emit,
+    support::log::log,
 };
 
 /// A server such as nginx drains after SIGQUIT and exits with 0, but a JVM only prints its threads. A command that still runs after this time
@@ -243,14 +243,8 @@ impl Supervisor {
 }
 
 fn log_stall(leadership: &Leadership, grace_period: Duration, probe_error: Option<String>) {
-    let stream = leadership.stream().clone();
     let probe = probe_error.map_or_else(String::new, |error| format!(". The last probe failed: {error}"));
-    emit(move || {
-        tracing::error!(
-            target: targets::RUN, %stream,
-            "the command shows no progress. It gets SIGTERM, and is killed if it still runs after {grace_period:?}{probe}"
-        );
-    });
+    log!(error, target: targets::RUN, %stream = leadership.stream(), "the command shows no progress. It gets SIGTERM, and is killed if it still runs after {grace_period:?}{probe}");
 }
 
 fn pass_on(signal: Received, supervisor: Pid) {

@@ -19,7 +19,7 @@ use crate::{
     program::{print::note, targets, text::printable},
     support::{
         backoff::backoff,
-        log::{emit, flush},
+        log::{flush, log},
     },
 };
 
@@ -67,9 +67,7 @@ pub(super) async fn stand_by(
     };
     if let LockError::Held { holder, .. } = error {
         // This is no failure, so it goes to the log, which can be switched off. cron sends mail for any output.
-        emit(
-            move || tracing::info!(target: targets::RUN_STANDBY, %stream, "did not run the command: {stream} is held by {}{limit}", printable(&holder)),
-        );
+        log!(info, target: targets::RUN_STANDBY, %stream, "did not run the command: {stream} is held by {}{limit}", printable(&holder));
         return Err(args.conflict_exit_code);
     }
     flush().await;
@@ -104,10 +102,7 @@ async fn compete(
             Err(error) if args.restart && !error.is_definite() && began.elapsed() < wait => error,
             answer => return Some(answer),
         };
-        let stream = args.stream.clone();
-        emit(
-            move || tracing::error!(target: targets::RUN_STANDBY, %stream, %error, "still cannot lead {stream}, trying again"),
-        );
+        log!(error, target: targets::RUN_STANDBY, %stream = args.stream, %error, "still cannot lead {stream}, trying again");
         failures += 1;
         let pause = backoff(Duration::from_millis(500), Duration::from_secs(5), failures);
         stop.run_until_cancelled(sleep(pause.min(wait.saturating_sub(began.elapsed()))))

@@ -33,7 +33,7 @@ use crate::{
     },
     support::{
         backoff::backoff,
-        log::{emit, flush},
+        log::{emit, flush, log},
         request_log::log_wait,
     },
 };
@@ -99,11 +99,7 @@ async fn lead(args: &Args, probe: Option<&Probe>, mut signals: Signals) -> anyho
         elector.spread(true);
     }
     if args.crash_takeover == Some(true) && !args.min_hold.is_zero() {
-        emit(|| {
-            tracing::warn!(
-                target: targets::RUN, "--crash-takeover has no effect, because --min-hold keeps the lock after this process has ended"
-            );
-        });
+        log!(warn, target: targets::RUN, "--crash-takeover has no effect, because --min-hold keeps the lock after this process has ended");
     }
     let metrics = Metrics::default();
     let counter = metrics.clone();
@@ -209,7 +205,7 @@ async fn take_turns(
         } else {
             format!("has ended with exit code {code}. Trying to lead {stream} again in {pause:.1?}")
         };
-        emit(move || tracing::warn!(target: targets::RUN, %stream, "the command {text}"));
+        log!(warn, target: targets::RUN, %stream, "the command {text}");
         log_wait(&args.stream, format_args!("--restart backs off for {pause:.1?}"));
         select! {
             () = sleep(pause) => {}

@@ -43,7 +43,7 @@ use crate::{
         process::{block_on, start_log},
         targets,
     },
-    support::log::{emit, flush},
+    support::log::{emit, flush, log},
 };
 
 pub(crate) fn run(args: &Supervise) -> anyhow::Result<ExitCode> {
@@ -156,7 +156,7 @@ async fn supervise(args: &Supervise, mut signals: Signals) -> anyhow::Result<u8>
                 emit(|| note("could not renew the lock in time. Stopping the command"));
             }
             () = SystemClock.sleep_until(kill_at.unwrap_or(Moment::NEVER).min(command.kill_orphans_at())) => {
-                emit(|| tracing::warn!(target: targets::RUN_SUPERVISOR, "killing the processes of the command that did not end within the grace period"));
+                log!(warn, target: targets::RUN_SUPERVISOR, "killing the processes of the command that did not end within the grace period");
                 processes::end_all().await;
                 break;
             }

@@ -19,7 +19,7 @@ use crate::{
     election::{Call, WorkKind},
     lock::LastError,
     program::targets,
-    support::log::emit,
+    support::log::log,
 };
 
 /// A stopping server may be killed during a job, so it gives other servers a head start on jobs with at least this minimum hold. A shorter
@@ -143,12 +143,9 @@ fn log_skip(stream: &StreamName, answer: Option<&Result<Leadership, LockError>>)
             "the client or this server has stopped before it got the lock".to_owned(),
         ),
     };
-    let stream = stream.clone();
-    emit(move || {
-        if is_held {
-            tracing::info!(target: targets::SERVE, %stream, "a client skips {stream}, because {reason}");
-        } else {
-            tracing::warn!(target: targets::SERVE, %stream, "a client skips {stream}, because {reason}");
-        }
-    });
+    if is_held {
+        log!(info, target: targets::SERVE, %stream, "a client skips {stream}, because {reason}");
+    } else {
+        log!(warn, target: targets::SERVE, %stream, "a client skips {stream}, because {reason}");
+    }
 }

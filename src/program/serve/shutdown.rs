@@ -13,7 +13,7 @@ use tokio_util::{
 };
 
 use super::{app::App, options::Options, problem::Problem};
-use crate::{election::WorkKind, program::targets, support::log::emit};
+use crate::{election::WorkKind, program::targets, support::log::log};
 
 /// How long a shutdown refuses services, and waits for pending releases and for clients of `/acquire`, which it cannot ask to stop. By
 /// default, Kubernetes kills a Pod after 30 s.
@@ -164,9 +164,7 @@ impl App {
         self.drain(&shutdown.first).await;
         if shutdown.long_work_ended().now_or_never().is_none() {
             let second = shutdown.second.get_or_init(Drain::default);
-            emit(
-                || tracing::info!(target: targets::SERVE, "services can lead again, until the work that still runs has ended"),
-            );
+            log!(info, target: targets::SERVE, "services can lead again, until the work that still runs has ended");
             shutdown.long_work_ended().await;
             self.drain(second).await;
         }
@@ -187,14 +185,11 @@ impl App {
         let leads = self.leads();
         let mut working = leads.iter().filter(|(_, lock)| lock.work.is_some());
         if let Some(((stream, _), _)) = working.next() {
-            let stream = stream.clone();
             let others = working.count();
-            emit(move || {
-                tracing::info!(
-                    target: targets::SERVE, %stream, others,
-                    "waiting for the work on {stream} to end. A second signal ends this wait, but the work may then run twice"
-                );
-            });
+            log!(
+                info, target: targets::SERVE, %stream, others,
+                "waiting for the work on {stream} to end. A second signal ends this wait, but the work may then run twice"
+            );
         }
     }
 }

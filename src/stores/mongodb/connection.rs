@@ -32,7 +32,7 @@ use super::{
 use crate::{
     LockError,
     stores::millis,
-    support::{log::emit, runtime::runtime, telemetry::LOCK},
+    support::{log::log, runtime::runtime, telemetry::LOCK},
 };
 
 /// The timeout of a call.
@@ -248,12 +248,7 @@ async fn expire_tokens(tokens: Collection<Document>) {
         .await
         .is_err_and(|error| is_unauthorized(&error))
     {
-        emit(|| {
-            tracing::info!(
-                target: LOCK,
-                "the MongoDB user lacks the right createIndex on the collection {TOKENS}, so the tokens of unused streams may never expire"
-            );
-        });
+        log!(info, target: LOCK, "the MongoDB user lacks the right createIndex on the collection {TOKENS}, so the tokens of unused streams may never expire");
     }
 }
 
@@ -278,13 +273,11 @@ async fn watch_releases(locks: Collection<Document>, standbys: Arc<Standbys>) {
                 }
             }
             Err(error) if is_unauthorized(&error) && !std::mem::replace(&mut has_logged, true) => {
-                emit(|| {
-                    tracing::info!(
-                        target: LOCK,
-                        "the MongoDB user lacks the right changeStream on the collection {LOCKS}, so a standby needs up to a second \
-                         to notice a release"
-                    );
-                });
+                log!(
+                    info, target: LOCK,
+                    "the MongoDB user lacks the right changeStream on the collection {LOCKS}, so a standby needs up to a second \
+                     to notice a release"
+                );
             }
             Err(_) => {}
         }

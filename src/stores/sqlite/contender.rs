@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     lock::{FencingToken, Grant, LockError, LockRequest, Moment, NotHeld, StreamName},
-    support::{log::emit, telemetry::LOCK},
+    support::{log::log, telemetry::LOCK},
 };
 
 /// How often an acquisition also deletes old locks. That reads the whole table.
@@ -111,9 +111,9 @@ impl Contender {
         remove_ended(table.file, |process| table.has_lock_of(process).unwrap_or(true));
         match ProcessFile::create(table.file) {
             Ok(lock) => self.process_file = Some(lock),
-            Err(error) => emit(move || {
-                tracing::warn!(target: LOCK, %error, "cannot lock a new file beside the lock file, so a takeover after a crash waits for the TTL");
-            }),
+            Err(error) => {
+                log!(warn, target: LOCK, %error, "cannot lock a new file beside the lock file, so a takeover after a crash waits for the TTL");
+            }
         }
     }
 }

@@ -15,7 +15,7 @@ use crate::{
     lock::LockError,
     support::{
         last_logged::{LOG_AGAIN, LastLogged},
-        log::emit,
+        log::log,
         mutex::lock,
         telemetry::LOCK,
     },
@@ -96,7 +96,7 @@ fn wait_while_busy(tries: i32) -> bool {
     const TRIES_IN_5_S: i32 = 59;
     static LOGGED: LazyLock<Mutex<LastLogged<()>>> = LazyLock::new(Mutex::default);
     if tries == TRIES_IN_1_S && lock(&LOGGED).is_due((), LOG_AGAIN) {
-        emit(|| tracing::warn!(target: LOCK, "the lock file has been busy for a second. {BUSY_CAUSE}"));
+        log!(warn, target: LOCK, "the lock file has been busy for a second. {BUSY_CAUSE}");
     }
     let first = usize::try_from(tries)
         .ok()
