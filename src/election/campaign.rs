@@ -1,6 +1,8 @@
 //! [`Election`]: the coordinator's loop for one stream, for a program that runs on every replica and asks whether it leads.
 
 mod controller;
+mod leader;
+mod outage;
 
 use std::{
     fmt, io,
@@ -19,15 +21,13 @@ use tokio_util::{
     task::{TaskTracker, task_tracker::TaskTrackerToken},
 };
 
-pub use self::controller::ControllerError;
+pub use self::{controller::ControllerError, leader::Leader};
+use self::{leader::LeaderGuard, outage::OutageTracker};
 use super::{
-    coordinator::{CoordinatorError, LeaderElectionCoordinator, Unfinished},
+    coordinator::{CoordinatorError, DeploymentMode, LeaderElectionCoordinator, Unfinished},
     elector::LeaderElector,
-    leader::{self, Leader, LeaderGuard},
     leadership::Leadership,
-    outage::OutageTracker,
     settings::Settings,
-    stream::DeploymentMode,
 };
 use crate::lock::StreamName;
 

@@ -1,9 +1,14 @@
 //! [`LeaderElectionCoordinator`]: starts and stops the work of a program's streams.
 
+mod liveness;
+mod permissions;
 mod probe_thread;
 mod probes;
+mod shutdown;
+pub(super) mod signals;
 mod status;
 mod stopping;
+pub(super) mod stream;
 
 use std::{
     collections::BTreeMap,
@@ -15,16 +20,18 @@ use std::{
 use tokio::{runtime::Handle, sync::watch};
 use tokio_util::sync::CancellationToken;
 
-use self::probes::Probes;
-pub use self::stopping::Unfinished;
-use super::{
-    elector::LeaderElector,
-    leadership::Leadership,
+use self::{
     liveness::Liveness,
-    permissions::Permissions,
+    probes::Probes,
     shutdown::Shutdown,
-    stream::{CURRENT_STREAM, DeploymentMode, RegisteredStream, Role, StreamStatus},
+    stream::{CURRENT_STREAM, RegisteredStream},
 };
+pub(crate) use self::{permissions::Permissions, signals::named_stop_signal};
+pub use self::{
+    stopping::Unfinished,
+    stream::{DeploymentMode, Role, StreamStatus, WorkEnd},
+};
+use super::{elector::LeaderElector, leadership::Leadership};
 use crate::{
     lock::{InvalidInput, StreamName},
     support::mutex::lock,

@@ -3,9 +3,8 @@
 use std::{fmt::Display, future::Future, sync::Arc};
 
 use super::{
-    coordinator::{CoordinatorError, LeaderElectionCoordinator},
+    coordinator::{CoordinatorError, DeploymentMode, LeaderElectionCoordinator},
     leadership::Leadership,
-    stream::DeploymentMode,
     validity::LeadershipLost,
     work::Work,
 };

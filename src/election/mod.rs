@@ -8,7 +8,7 @@
 //! * [`TokenChecker`] is for the store that your leader writes to.
 
 // Start reading in `instance`: each call of `lead` is one task that acquires, renews and releases the lock. `elector` starts that task.
-// `stream` calls the elector in a loop for the coordinator, and `campaign` builds an `Election` on that.
+// `coordinator` calls the elector in a loop for each stream, and `campaign` builds an `Election` on that.
 //
 // Terms in this module:
 // - grant: a successful acquisition or renewal, with the time until which this process may act as the leader.
@@ -31,39 +31,31 @@ pub(crate) mod exit;
 mod fallible;
 mod fencing;
 mod instance;
-mod leader;
 mod leadership;
-mod liveness;
 mod observer;
-mod outage;
-mod permissions;
 mod predecessors;
 mod queue;
 mod schedule;
 mod settings;
 mod shared;
-mod shutdown;
-mod signals;
 #[cfg(test)]
 pub(crate) mod simulation;
 mod stop;
-mod stream;
 mod validity;
 mod warnings;
 mod work;
 
 pub(crate) use call::{Call, WorkKind};
-pub use campaign::{ControllerError, Election};
-pub use coordinator::{CoordinatorError, LeaderElectionCoordinator, Unfinished};
+pub use campaign::{ControllerError, Election, Leader};
+pub use coordinator::{
+    CoordinatorError, DeploymentMode, LeaderElectionCoordinator, Role, StreamStatus, Unfinished, WorkEnd,
+};
+pub(crate) use coordinator::{Permissions, named_stop_signal};
 pub use elector::LeaderElector;
 pub(crate) use elector::check_watchdog;
 pub use events::ElectionEvent;
 pub use fencing::{StaleToken, TokenChecker};
-pub use leader::Leader;
 pub use leadership::Leadership;
-pub(crate) use permissions::Permissions;
-pub(crate) use signals::named_stop_signal;
 pub(crate) use stop::StopReason;
-pub use stream::{DeploymentMode, Role, StreamStatus, WorkEnd};
 pub use validity::LeadershipLost;
 pub(crate) use work::{Ending, RECOVERY};

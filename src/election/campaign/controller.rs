@@ -23,8 +23,10 @@ use super::Election;
 use crate::{
     election::{
         Unfinished,
-        signals::{shutdown_limit, stop_signal},
-        stream::panic_message,
+        coordinator::{
+            signals::{shutdown_limit, stop_signal},
+            stream::panic_message,
+        },
     },
     support::{log::log, telemetry::ELECTION},
 };

@@ -9,11 +9,10 @@ use std::{
     },
 };
 
-use super::{Entry, LeaderElectionCoordinator, Registry, probe_thread::ProbeThread};
-use crate::{
-    election::{Role, liveness::Liveness},
-    support::{mutex::lock, runtime},
+use super::{
+    Entry, LeaderElectionCoordinator, Registry, Role, liveness::Liveness, probe_thread::ProbeThread,
 };
+use crate::support::{mutex::lock, runtime};
 
 /// The part of a coordinator that only its probes need.
 #[derive(Default)]

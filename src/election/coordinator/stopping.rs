@@ -1,4 +1,4 @@
-//! Shuts a coordinator down, on a signal or on a call. `election::shutdown` decides when each stream is asked to stop.
+//! Shuts a coordinator down, on a signal or on a call. `shutdown` decides when each stream is asked to stop.
 
 use std::{convert::Infallible, future::pending, io, sync::Arc, time::Duration};
 
@@ -7,13 +7,12 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-use super::{CoordinatorError, Entry, LeaderElectionCoordinator, Run};
+use super::{
+    CoordinatorError, Entry, LeaderElectionCoordinator, Role, Run,
+    shutdown::RunningStream,
+    signals::{shutdown_limit, stop_signal},
+};
 use crate::{
-    election::{
-        Role,
-        shutdown::RunningStream,
-        signals::{shutdown_limit, stop_signal},
-    },
     lock::StreamName,
     support::{
         log::{flush, log},

@@ -5,11 +5,14 @@
 
 use std::{collections::HashMap, sync::Mutex, time::Duration};
 
-use super::{
-    leadership::{Leadership, WeakLeadership},
-    observer::Observer,
+use crate::{
+    election::{
+        leadership::{Leadership, WeakLeadership},
+        observer::Observer,
+    },
+    lock::StreamName,
+    support::mutex::lock,
 };
-use crate::{lock::StreamName, support::mutex::lock};
 
 /// Tracks a coordinator's leaderships for the liveness probe. Only a coordinator with a watchdog has one.
 pub(super) struct Liveness {

@@ -14,7 +14,7 @@ use tokio_util::{
     task::TaskTracker,
 };
 
-use super::settings::Settings;
+use crate::election::settings::Settings;
 
 /// Shared by all streams of a coordinator.
 #[derive(Default)]

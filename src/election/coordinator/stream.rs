@@ -14,11 +14,9 @@ use tokio::{
 };
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
-use super::{
-    call::Call, elector::LeaderElector, leadership::Leadership, liveness::Liveness, shutdown::Shutdown,
-    stop::StopReason, validity::LeadershipLost,
-};
+use super::{liveness::Liveness, shutdown::Shutdown};
 use crate::{
+    election::{Call, LeaderElector, Leadership, LeadershipLost, StopReason},
     lock::{FencingToken, LockError, StreamName},
     support::{backoff::backoff, log::log, telemetry::ELECTION},
 };
@@ -323,7 +321,7 @@ impl RegisteredStream {
     }
 }
 
-pub(super) fn panic_message(payload: Box<dyn Any + Send>) -> String {
+pub(in crate::election) fn panic_message(payload: Box<dyn Any + Send>) -> String {
     let text = payload.downcast_ref::<&str>().map(ToString::to_string);
     let text = text.or_else(|| payload.downcast_ref::<String>().cloned());
     // Leak the panic's payload, because dropping it may panic again.

@@ -7,8 +7,8 @@ use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::{observer::Observer, settings::Settings};
 use crate::{
+    election::{observer::Observer, settings::Settings},
     lock::{LockError, LockService, Operation, StreamName, backend_of},
     support::mutex::lock,
 };

@@ -8,7 +8,7 @@ use futures_util::FutureExt;
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// Installs the signal handlers immediately, and returns a future that completes on SIGTERM or Ctrl-C.
-pub(super) fn stop_signal() -> io::Result<impl Future<Output = ()>> {
+pub(in crate::election) fn stop_signal() -> io::Result<impl Future<Output = ()>> {
     Ok(named_stop_signal()?.map(drop))
 }
 
@@ -34,7 +34,7 @@ pub(crate) fn named_stop_signal() -> io::Result<impl Future<Output = &'static st
 }
 
 /// The timeout of a shutdown. It is at least an eighth longer than `drain_timeout`, because work is dropped after nine tenths of the timeout.
-pub(super) fn shutdown_limit(drain_timeout: Option<Duration>) -> Duration {
+pub(in crate::election) fn shutdown_limit(drain_timeout: Option<Duration>) -> Duration {
     let drain = drain_timeout.unwrap_or_default();
     drain.saturating_add(drain / 8).max(SHUTDOWN_TIMEOUT)
 }

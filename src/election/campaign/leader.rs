@@ -5,8 +5,10 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use tokio::{runtime::Handle, sync::watch, task::spawn_blocking, time::sleep};
 
-use super::{observer::Observer, settings::Settings};
-use crate::lock::{Holder, StreamName, backend_of};
+use crate::{
+    election::{observer::Observer, settings::Settings},
+    lock::{Holder, StreamName, backend_of},
+};
 
 const POLL: Duration = Duration::from_secs(1);
 
@@ -15,7 +17,7 @@ const POLL: Duration = Duration::from_secs(1);
 pub enum Leader {
     /// This process.
     ThisProcess,
-    /// The process with this [name](super::LeaderElector::name), which is that of its Pod by default. Never the name of this process, so
+    /// The process with this [name](crate::LeaderElector::name), which is that of its Pod by default. Never the name of this process, so
     /// you can forward a request to it.
     Other(String),
     /// Nobody that this process knows of: the stream is paused or changing hands, the store cannot be reached, or the holder has the name
