@@ -1,12 +1,11 @@
 //! The methods for work that returns a `Result`. An error counts as a failure of the work, as a panic does.
 
-use std::{fmt::Display, future::Future, sync::Arc};
+use std::{fmt::Display, mem::DropGuard, thread::panicking};
 
 use super::{
     coordinator::{CoordinatorError, DeploymentMode, LeaderElectionCoordinator},
     leadership::Leadership,
     validity::LeadershipLost,
-    work::Work,
 };
 use crate::support::{log::log, telemetry::ELECTION};
 
@@ -80,9 +79,10 @@ impl Leadership {
     where
         F: Future<Output = Result<T, E>>,
     {
-        let mut unfinished = Unfinished(Some(Arc::clone(self.work())));
+        // A panic is a more exact cause than a cancellation.
+        let cancelled = DropGuard::new(self.work(), |work| work.facts().was_cancelled |= !panicking());
         let result = self.run(async { work(self.clone()).await }).await;
-        unfinished.0 = None;
+        DropGuard::dismiss(cancelled);
         if matches!(result, Ok(Err(_))) {
             self.returned_error();
         }
@@ -95,18 +95,6 @@ impl Leadership {
         if !self.is_stop_requested() {
             // Prefer the more specific cause that a change stream follower may have recorded with `suspect_failure`.
             self.fail(self.work().suspected(self.now()).unwrap_or("returned an error"));
-        }
-    }
-}
-
-/// Notes that the work was cancelled, if it is dropped while it still has the work.
-struct Unfinished(Option<Arc<Work>>);
-
-impl Drop for Unfinished {
-    fn drop(&mut self) {
-        // A panic is the more exact cause.
-        if let Some(work) = self.0.as_ref().filter(|_| !std::thread::panicking()) {
-            work.set_cancelled();
         }
     }
 }

@@ -132,7 +132,8 @@ impl Instance {
             work.end(Ending::NotBegun);
         }
         let report = self.last_report(&work, &stop, valid_until.is_none());
-        if let Some(last_leader_check) = work.last_leader_check() {
+        let last_leader_check = work.facts().last_leader_check;
+        if let Some(last_leader_check) = last_leader_check {
             // The program may still act on a true result of `Election::is_leader`. Give it the same safety margin as after a
             // loss. The check fell within a grant, so the lock does not expire during this wait.
             let margin = self.ttl().saturating_sub(self.settings.ttl.holder_share());
@@ -145,8 +146,8 @@ impl Instance {
         // After a move, leave no minimum hold, because it would keep the next leader waiting. The exception is a job that has run to its
         // end, which must not run again.
         let is_complete = self.call.kind.is_finite() && hold.report.outcome == Some(Outcome::Finished);
-        if work.has_begun() && (is_complete || !stop.has(StopReason::Moved)) && self.clock().now() < hold.end
-        {
+        let has_hold = !work.facts().never_began && (is_complete || !stop.has(StopReason::Moved));
+        if has_hold && self.clock().now() < hold.end {
             let reason = state.borrow().why_lost(&self.stream).reason;
             let extension = match (valid_until, reason) {
                 (Some(valid_until), _) => Box::pin(self.extend(&hold, valid_until)).await,
@@ -170,11 +171,11 @@ impl Instance {
             Ending::Stopped
         } else if was_lost {
             Ending::lost()
-        } else if !is_job || work.has_ended() {
+        } else if !is_job || work.facts().has_ended {
             // Only for a job does a release imply success. Other work releases its lock in the same way when it is done and when
             // it shuts down.
             Ending::Unknown
-        } else if work.was_cancelled() {
+        } else if work.facts().was_cancelled {
             Ending::failed("cancelled before its end")
         } else if stop.has(StopReason::Released) {
             Ending::Finished
@@ -209,7 +210,7 @@ impl Instance {
                         let work = Arc::clone(&work);
                         let locks = Arc::clone(&self.settings.locks);
                         seat.lead(leadership.token(), move || {
-                            work.asked_to_stop(locks.clock().now());
+                            work.facts().asked_to_stop.get_or_insert(locks.clock().now());
                             stop.request(StopReason::Moved);
                         });
                     }

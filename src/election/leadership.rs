@@ -282,7 +282,8 @@ impl Leadership {
     /// Delays the release until a safety margin after now. `Election::is_leader` needs this, because its caller acts as the
     /// leader without holding a clone.
     pub(super) fn delay_release(&self) {
-        self.0.work.delay_release(self.now());
+        let mut facts = self.0.work.facts();
+        facts.last_leader_check = facts.last_leader_check.max(Some(self.now()));
     }
 
     /// Whether the caller is inside [`run`](Self::run) of this leadership.

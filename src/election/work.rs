@@ -3,13 +3,12 @@
 
 use std::{
     sync::{
-        Mutex,
+        Mutex, MutexGuard,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
-    time::{Duration, SystemTime},
+    time::Duration,
 };
 
-use jiff::Timestamp;
 use tokio::sync::Notify;
 
 use super::stop::{Stop, StopReason};
@@ -79,35 +78,36 @@ pub(super) struct Work {
     /// The time of the last progress, in nanoseconds since `began`. It is outside the mutex, because work may update it for each
     /// event.
     progress: AtomicU64,
-    state: Mutex<State>,
+    facts: Mutex<Facts>,
     /// Triggers an immediate renewal, to send a report that must not wait.
     pub(super) urgent: Notify,
 }
 
+/// What the work and its runner have said so far. Only [`Work`] decides the outcome.
 #[derive(Debug, Default)]
-struct State {
-    has_ended: bool,
-    never_began: bool,
+pub(super) struct Facts {
+    pub(super) has_ended: bool,
+    pub(super) never_began: bool,
     /// Whether the future of `run_and_release` was dropped while the work ran.
-    was_cancelled: bool,
+    pub(super) was_cancelled: bool,
     outcome: Option<Outcome>,
     /// The first failure. The work may still run.
     failure: Option<Message>,
     /// The last panic or error that the program may survive, and its time.
-    suspected: Option<(Moment, &'static str)>,
+    pub(super) suspected: Option<(Moment, &'static str)>,
     /// Since when the work has had problems without a break, and the latest problem.
-    problem: Option<(Moment, &'static str)>,
+    pub(super) problem: Option<(Moment, &'static str)>,
     /// When the watchdog ended the leadership. Later progress does not undo a stall.
     stalled: Option<Moment>,
     /// When the work was first asked to stop, for a move, a pause or a shutdown of `serve`.
-    asked_to_stop: Option<Moment>,
+    pub(super) asked_to_stop: Option<Moment>,
     /// When the work last reported its lag, and the value. Each report to the store adds the time since then.
-    lag: Option<(Moment, Duration)>,
-    skips: Option<Skips>,
+    pub(super) lag: Option<(Moment, Duration)>,
+    pub(super) skips: Option<Skips>,
     /// When `Election::is_leader` last returned true.
-    last_leader_check: Option<Moment>,
+    pub(super) last_leader_check: Option<Moment>,
     /// How long a clone may outlive the loss of the lock, before the instance ends without a release. `None` is without a limit.
-    drain_timeout: Option<Duration>,
+    pub(super) drain_timeout: Option<Duration>,
 }
 
 impl Work {
@@ -115,9 +115,13 @@ impl Work {
         Self {
             began,
             progress: AtomicU64::new(0),
-            state: Mutex::default(),
+            facts: Mutex::default(),
             urgent: Notify::new(),
         }
+    }
+
+    pub(super) fn facts(&self) -> MutexGuard<'_, Facts> {
+        lock(&self.facts)
     }
 
     pub(super) fn progress(&self, now: Moment) {
@@ -132,109 +136,51 @@ impl Work {
     /// The watchdog's deadline, or the time of the stall if there was one. [`Moment::NEVER`] if the work has ended in another
     /// way.
     pub(super) fn stalls_at(&self, watchdog: Duration) -> Moment {
-        let state = lock(&self.state);
-        match state.stalled {
+        let facts = self.facts();
+        match facts.stalled {
             Some(stalled) => stalled,
-            None if state.has_ended => Moment::NEVER,
+            None if facts.has_ended => Moment::NEVER,
             None => self.last_progress() + watchdog,
         }
     }
 
     pub(super) fn mark_stalled(&self, now: Moment, watchdog: Duration) {
-        lock(&self.state).stalled = Some(now);
+        self.facts().stalled = Some(now);
         self.fail(Message::of_stall(watchdog));
         self.end(Ending::Stalled);
     }
 
-    pub(super) fn has_ended(&self) -> bool {
-        lock(&self.state).has_ended
-    }
-
-    pub(super) fn has_begun(&self) -> bool {
-        !lock(&self.state).never_began
-    }
-
-    pub(super) fn set_cancelled(&self) {
-        lock(&self.state).was_cancelled = true;
-    }
-
-    pub(super) fn was_cancelled(&self) -> bool {
-        lock(&self.state).was_cancelled
-    }
-
     pub(super) fn fail(&self, why: Message) {
-        let mut state = lock(&self.state);
-        if state.outcome.is_none() {
-            state.failure.get_or_insert(why);
+        let mut facts = self.facts();
+        if facts.outcome.is_none() {
+            facts.failure.get_or_insert(why);
         }
     }
 
     /// Records the outcome, unless there already is one. After an earlier failure, each ending but a stall counts as `Failed`.
     pub(super) fn end(&self, ending: Ending) {
-        let mut state = lock(&self.state);
-        if state.outcome.is_some() {
+        let mut facts = self.facts();
+        if facts.outcome.is_some() {
             return;
         }
-        state.never_began = ending == Ending::NotBegun;
+        facts.never_began = ending == Ending::NotBegun;
         let (outcome, why) = ending.into_parts();
-        state.has_ended = true;
-        state.failure = state.failure.take().or(why);
-        let has_failed = state.failure.is_some() && outcome != Some(Outcome::Stalled);
-        state.outcome = if has_failed {
+        facts.has_ended = true;
+        facts.failure = facts.failure.take().or(why);
+        let has_failed = facts.failure.is_some() && outcome != Some(Outcome::Stalled);
+        facts.outcome = if has_failed {
             Some(Outcome::Failed)
         } else {
             outcome
         };
     }
 
-    pub(super) fn suspect(&self, now: Moment, why: &'static str) {
-        lock(&self.state).suspected = Some((now, why));
-    }
-
     /// The recent panic or error to report as the cause, if the work ends now.
     pub(super) fn suspected(&self, now: Moment) -> Option<&'static str> {
-        let (at, why) = lock(&self.state).suspected?;
+        let (at, why) = self.facts().suspected?;
         // A program may catch a panic or an error, and continue. Assume that it has, if progress followed or `RECOVERY` has
         // passed.
         (at >= self.last_progress() && now.since(at) < RECOVERY).then_some(why)
-    }
-
-    pub(super) fn set_problem(&self, now: impl FnOnce() -> Moment, problem: Option<&'static str>) {
-        let mut state = lock(&self.state);
-        let since = state.problem.map(|(since, _)| since);
-        state.problem = problem.map(|problem| (since.unwrap_or_else(now), problem));
-    }
-
-    pub(super) fn asked_to_stop(&self, now: Moment) {
-        lock(&self.state).asked_to_stop.get_or_insert(now);
-    }
-
-    pub(super) fn set_lag(&self, now: Moment, lag: Duration) {
-        lock(&self.state).lag = Some((now, lag));
-    }
-
-    pub(super) fn add_skips(&self, wall: SystemTime, count: u64) {
-        let mut state = lock(&self.state);
-        let skips = state.skips.get_or_insert_default();
-        skips.count = skips.count.saturating_add(count);
-        skips.last_at = Timestamp::try_from(wall).unwrap_or_default().as_second();
-    }
-
-    pub(super) fn delay_release(&self, now: Moment) {
-        let mut state = lock(&self.state);
-        state.last_leader_check = state.last_leader_check.max(Some(now));
-    }
-
-    pub(super) fn last_leader_check(&self) -> Option<Moment> {
-        lock(&self.state).last_leader_check
-    }
-
-    pub(super) fn set_drain_timeout(&self, timeout: Duration) {
-        lock(&self.state).drain_timeout = Some(timeout);
-    }
-
-    pub(super) fn drain_timeout(&self) -> Option<Duration> {
-        lock(&self.state).drain_timeout
     }
 
     /// Sets the final outcome, once the last clone of the leadership is dropped. `otherwise` is the fallback if no outcome is
@@ -249,11 +195,11 @@ impl Work {
     /// Whether the work was asked to stop, and has neither ended nor shown progress for `timeout`. If there is a
     /// watchdog (`is_watched`) and the work has shown progress since the request, this is false, and the watchdog decides.
     pub(super) fn ignores_stop(&self, now: Moment, timeout: Duration, is_watched: bool) -> bool {
-        let state = lock(&self.state);
+        let facts = self.facts();
         let progress = self.last_progress();
         let is_silent =
             |asked: Moment| now.since(asked.max(progress)) >= timeout && !(is_watched && progress > asked);
-        !state.has_ended && state.asked_to_stop.is_some_and(is_silent)
+        !facts.has_ended && facts.asked_to_stop.is_some_and(is_silent)
     }
 
     pub(super) fn report(&self, now: Moment, watchdog: Option<Duration>) -> WorkReport {
@@ -264,22 +210,22 @@ impl Work {
         } else {
             now
         };
-        let state = lock(&self.state);
-        let lasting = state
+        let facts = self.facts();
+        let lasting = facts
             .problem
             .filter(|(since, _)| now.since(*since) >= PROBLEM_THRESHOLD);
-        let problem = state
+        let problem = facts
             .failure
             .clone()
             .or(lasting.map(|(_, problem)| Message::new(problem)));
-        let is_healthy = state.outcome.is_none() && problem.is_none();
+        let is_healthy = facts.outcome.is_none() && problem.is_none();
         WorkReport {
-            outcome: state.outcome,
+            outcome: facts.outcome,
             problem,
             has_recovered: is_healthy && healthy_until.since(self.began) >= RECOVERY,
             watchdog,
-            lag: state.lag.map(|(at, lag)| lag.saturating_add(now.since(at))),
-            skips: state.skips,
+            lag: facts.lag.map(|(at, lag)| lag.saturating_add(now.since(at))),
+            skips: facts.skips,
             ..WorkReport::default()
         }
     }

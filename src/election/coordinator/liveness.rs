@@ -38,7 +38,7 @@ impl Liveness {
     pub(super) fn has_stuck_work(&self) -> bool {
         let is_stuck = |leadership: Leadership| {
             let work = leadership.work();
-            let drain_timeout = work.drain_timeout().unwrap_or_default();
+            let drain_timeout = work.facts().drain_timeout.unwrap_or_default();
             let limit = self.watchdog.max(self.ttl).max(drain_timeout);
             leadership.now().since(work.stalls_at(self.watchdog)) >= limit
         };

@@ -128,7 +128,7 @@ impl RegisteredStream {
             };
             self.set_role(role, leadership.token());
             leadership.set_competing_since(competing_since);
-            leadership.work().set_drain_timeout(self.drain_timeout());
+            leadership.work().facts().drain_timeout = Some(self.drain_timeout());
             let began = Instant::now();
             let end = self.work(&leadership, stop).await;
             if matches!(end, WorkEnd::Panicked(_)) {

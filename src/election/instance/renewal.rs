@@ -100,7 +100,7 @@ impl Instance {
             self.report_lost(state, stop);
             // Count the work's overrun from now, because a contender whose clock runs too fast may already take the lock.
             self.log_if_work_outlasts(state, now()).await;
-            let drain_timeout = work.drain_timeout().unwrap_or(Duration::MAX);
+            let drain_timeout = work.facts().drain_timeout.unwrap_or(Duration::MAX);
             let _ = Box::pin(timeout(drain_timeout, state.closed())).await;
             return None;
         }

@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use jiff::Timestamp;
+
 use super::Leadership;
 use crate::{
     election::{Ending, StopReason},
@@ -54,7 +56,7 @@ impl Leadership {
 
     /// Asks the work to stop for a shutdown that waits for it. A service that ignores this shows as `Failing`, as after a move.
     pub(crate) fn request_shutdown(&self) {
-        self.0.work.asked_to_stop(self.now());
+        self.0.work.facts().asked_to_stop.get_or_insert(self.now());
         self.stop().request(StopReason::Shutdown);
     }
 
@@ -72,23 +74,28 @@ impl Leadership {
     /// # }
     /// ```
     pub fn set_lag(&self, lag: Duration) {
-        self.0.work.set_lag(self.now(), lag);
+        self.0.work.facts().lag = Some((self.now(), lag));
     }
 
     /// Counts events that the work has just skipped. The next renewal carries the sum.
     pub(crate) fn add_skips(&self, count: u64) {
-        self.0.work.add_skips(self.0.locks.clock().wall(), count);
+        let now = Timestamp::try_from(self.0.locks.clock().wall()).unwrap_or_default();
+        let mut facts = self.0.work.facts();
+        let skips = facts.skips.get_or_insert_default();
+        skips.count = skips.count.saturating_add(count);
+        skips.last_at = now.as_second();
     }
 
     /// Sets or clears the problem that blocks the running work. A problem that lasts shows the stream as `Failing`.
     pub(crate) fn set_problem(&self, problem: Option<WorkProblem>) {
-        let problem = problem.map(WorkProblem::text);
-        self.0.work.set_problem(|| self.now(), problem);
+        let mut facts = self.0.work.facts();
+        let since = facts.problem.map(|(since, _)| since);
+        facts.problem = problem.map(|problem| (since.unwrap_or_else(|| self.now()), problem.text()));
     }
 
     /// Like [`fail`](Self::fail), but the work may go on. It has failed only if the leadership ends soon, without further progress.
     pub(crate) fn suspect_failure(&self, why: &'static str) {
-        self.0.work.suspect(self.now(), why);
+        self.0.work.facts().suspected = Some((self.now(), why));
     }
 
     /// Renews the lock now, for an outcome that must reach the store although the release has to wait.

@@ -127,7 +127,7 @@ async fn slow_work_and_a_long_drain_that_show_progress_are_never_stopped() {
 }
 
 fn ask_to_move(locks: &Store, leadership: &Leadership) {
-    leadership.work().asked_to_stop(locks.clock().now());
+    leadership.work().facts().asked_to_stop = Some(locks.clock().now());
     leadership.stop().request(StopReason::Moved);
 }
 
