@@ -6,6 +6,7 @@ mod outage;
 
 use std::{
     fmt, io,
+    mem::DropGuard,
     net::SocketAddr,
     sync::{Arc, OnceLock},
     time::Duration,
@@ -65,12 +66,13 @@ struct Campaign {
     /// With a watchdog, the controller's task notifies this regularly, to show that it is not blocked.
     heartbeat: Notify,
     coordinator: LeaderElectionCoordinator,
-    state: watch::Sender<State>,
+    state: watch::Sender<Standing>,
     leader: watch::Receiver<Leader>,
 }
 
+/// Whether this process leads, and whether it still wants to.
 #[derive(Default)]
-struct State {
+struct Standing {
     term: Option<Term>,
     has_resigned: bool,
 }
@@ -104,7 +106,7 @@ impl Term {
     }
 }
 
-impl State {
+impl Standing {
     /// Begins a piece of work, if that is allowed. A drain waits until the token is dropped.
     fn enter(&self) -> Option<(Term, TaskTrackerToken)> {
         // Take the token before checking the term, so that a drain which begins right after the check waits for this work.
@@ -139,7 +141,7 @@ impl LeaderElector {
         let outage_tracker = Arc::<OutageTracker>::default();
         elector.shared.observers = vec![Arc::new(leader_sender.clone()), outage_tracker.clone()];
         let coordinator = LeaderElectionCoordinator::new(elector);
-        let state = watch::Sender::<State>::default();
+        let state = watch::Sender::<Standing>::default();
         let publish = state.clone();
         coordinator.register(&stream, DeploymentMode::SingleLeader, move |leadership| {
             lead(leadership, publish.clone(), leader_sender.clone())
@@ -167,14 +169,18 @@ impl LeaderElector {
 }
 
 /// Unblocks `if_leader` when the first term begins, when the election ends, or after `limit` at the latest.
-async fn mark_role_known(mut state: watch::Receiver<State>, role_known: CancellationToken, limit: Duration) {
+async fn mark_role_known(
+    mut state: watch::Receiver<Standing>,
+    role_known: CancellationToken,
+    limit: Duration,
+) {
     let _ = timeout(limit, state.changed()).await;
     role_known.cancel();
 }
 
 /// The work that an election registers with its coordinator: publishes the term, waits for a stop request, and drains the term's
 /// futures. The coordinator drops this future if leadership is lost, and after the drain timeout.
-async fn lead(leadership: Leadership, state: watch::Sender<State>, leader: watch::Sender<Leader>) {
+async fn lead(leadership: Leadership, state: watch::Sender<Standing>, leader: watch::Sender<Leader>) {
     let term = Term {
         leadership,
         running: TaskTracker::new(),
@@ -182,26 +188,19 @@ async fn lead(leadership: Leadership, state: watch::Sender<State>, leader: watch
         over: CancellationToken::new(),
     };
     state.send_modify(|state| state.term = Some(term.clone()));
-    let _published = TermGuard(state);
+    // End the term also if this future is dropped, so that no clone of the `Election` delays the release.
+    let _published = DropGuard::new(state, |state| {
+        state.send_modify(|state| {
+            state.term = None;
+            term.over.cancel();
+        });
+    });
     let shown = LeaderGuard(&leader);
     shown.set(Leader::ThisProcess);
     term.leadership.stop_requested().await;
     drop(shown);
     term.running.close();
     term.running.wait().await;
-}
-
-/// Ends the term when it is dropped, so that no clone of the [`Election`] delays the release.
-struct TermGuard(watch::Sender<State>);
-
-impl Drop for TermGuard {
-    fn drop(&mut self) {
-        self.0.send_modify(|state| {
-            if let Some(term) = state.term.take() {
-                term.over.cancel();
-            }
-        });
-    }
 }
 
 impl Election {
@@ -264,7 +263,7 @@ impl Election {
         state.mark_changed();
         let items = unfold(state, |mut state| async move {
             state.changed().await.ok()?;
-            let should_wake = |state: &State| state.has_resigned || state.open_term().is_some();
+            let should_wake = |state: &Standing| state.has_resigned || state.open_term().is_some();
             let has_resigned = state.wait_for(should_wake).await.ok()?.has_resigned;
             (!has_resigned).then_some(((), state))
         });

@@ -26,7 +26,7 @@ use self::{
     shutdown::Shutdown,
     stream::{CURRENT_STREAM, RegisteredStream},
 };
-pub(crate) use self::{permissions::Permissions, signals::named_stop_signal};
+pub(crate) use self::{permissions::Permissions, signals::stop_signal};
 pub use self::{
     stopping::Unfinished,
     stream::{DeploymentMode, Role, StreamStatus, WorkEnd},

@@ -50,7 +50,7 @@ pub use campaign::{ControllerError, Election, Leader};
 pub use coordinator::{
     CoordinatorError, DeploymentMode, LeaderElectionCoordinator, Role, StreamStatus, Unfinished, WorkEnd,
 };
-pub(crate) use coordinator::{Permissions, named_stop_signal};
+pub(crate) use coordinator::{Permissions, stop_signal};
 pub use elector::LeaderElector;
 pub(crate) use elector::check_watchdog;
 pub use events::ElectionEvent;

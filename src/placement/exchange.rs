@@ -12,7 +12,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{board::Board, note::STREAMS_MAX, state::State, view::View};
+use super::{board::Board, note::STREAMS_MAX, state::ReplicaState, view::View};
 use crate::{
     lock::{Backend, LockError, NOTE_LIFE},
     support::{backoff::backoff, last_logged::LastLogged, log::log, mutex::lock, telemetry::ELECTION},
@@ -29,14 +29,14 @@ const WARN_AGAIN: Duration = Duration::from_secs(3600);
 /// Shared by a replica and its task.
 pub(super) struct Exchange {
     pub(super) store: Arc<dyn Backend>,
-    pub(super) state: Mutex<State>,
+    pub(super) state: Mutex<ReplicaState>,
     /// Notifies of each new view. Never send while `state` is locked.
     pub(super) views: watch::Sender<()>,
     pub(super) left: CancellationToken,
 }
 
 impl Exchange {
-    pub(super) fn new(store: Arc<dyn Backend>, state: State) -> Self {
+    pub(super) fn new(store: Arc<dyn Backend>, state: ReplicaState) -> Self {
         Self {
             store,
             state: Mutex::new(state),

@@ -14,7 +14,7 @@
 //! | `exchange` | the task that reads the notes and writes this replica's own |
 //! | `commands` | `transfer`, `pause`, `resume` and `standbys` |
 //!
-//! `docs/dev/placement.md` has the rules and their reasons.
+//! `docs/dev/placement.md` has the main rules and their reasons.
 
 mod board;
 mod claims;

@@ -15,7 +15,7 @@ use tokio_util::task::TaskTracker;
 use super::{
     exchange::Exchange,
     note::{Key, Note, key},
-    state::{Attempt, State},
+    state::{Attempt, ReplicaState},
 };
 use crate::{
     lock::{Backend, FencingToken, InstanceId, StreamName, Ttl},
@@ -36,7 +36,7 @@ pub(crate) struct Replica {
 impl Replica {
     pub(crate) fn new(store: Arc<dyn Backend>, id: &InstanceId, name: &str) -> Self {
         let started = store.clock().wall().duration_since(SystemTime::UNIX_EPOCH);
-        let mut state = State::default();
+        let mut state = ReplicaState::default();
         state.identity = Note {
             id: id.to_string(),
             name: name.to_owned(),
@@ -103,7 +103,7 @@ impl Replica {
         .collect()
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, ReplicaState> {
         lock(&self.exchange.state)
     }
 }

@@ -25,7 +25,7 @@ const NAMESAKE: Duration = NOTE_LIFE.saturating_add(Duration::from_secs(5));
 pub(super) type Mover = Box<dyn FnOnce() + Send>;
 
 #[derive(Default)]
-pub(super) struct State {
+pub(super) struct ReplicaState {
     /// The note without streams and claims.
     pub(super) identity: Note,
     /// The earliest time at which this replica may ask a leader for a stream. `None` if it does not spread streams over replicas.
@@ -53,7 +53,7 @@ pub(super) struct Attempt {
     pub(super) stop: Option<Mover>,
 }
 
-impl State {
+impl ReplicaState {
     /// Our note, without claims. It omits jobs and plain locks, so that no replica claims or counts them.
     pub(super) fn note(&self) -> Note {
         self.note_of(self.attempts.values().filter(|attempt| !attempt.is_finite))

@@ -39,7 +39,7 @@ pub(crate) fn block_on_threads<T>(command: impl Future<Output = anyhow::Result<T
 
 /// Completes after SIGTERM or SIGINT. From this call on, they no longer end the process.
 pub(crate) fn stop_signal() -> io::Result<impl Future<Output = ()> + Send> {
-    let signal = crate::election::named_stop_signal()?;
+    let signal = crate::election::stop_signal()?;
     Ok(async move {
         let name = signal.await;
         tracing::info!(target: targets::CLI_OPERATOR, signal = name, "stopping");

@@ -4,6 +4,7 @@ use std::{
     convert::Infallible,
     future::pending,
     io,
+    mem::DropGuard,
     panic::AssertUnwindSafe,
     pin::{Pin, pin},
     time::Duration,
@@ -160,13 +161,15 @@ impl Election {
         C: FnMut() -> F,
         F: Future<Output = ()>,
     {
-        let election = ResignOnDrop(self.clone());
+        // Resign if the future is dropped, because a replica without a controller must not keep leading.
+        let election = DropGuard::new(self.clone(), |election| {
+            let runtime = election.0.settings.locks.clock().runtime();
+            let _entered = runtime.enter();
+            let _ = election.resign(election.shutdown_limit()).now_or_never();
+        });
         async move {
-            let election = election;
-            let signal = async { stop_signal()?.map(Ok).await };
-            election
-                .0
-                .clone()
+            let signal = async { stop_signal()?.map(|_| Ok(())).await };
+            Self::clone(&election)
                 .run_until(signal, tokio::signal::ctrl_c(), controller)
                 .await
         }
@@ -290,18 +293,6 @@ impl Election {
     fn shutdown_limit(&self) -> Duration {
         let own = shutdown_limit(self.0.settings.drain_timeout);
         self.0.resign_limit.get().copied().unwrap_or(own)
-    }
-}
-
-/// Resigns when the future of `run_until_shutdown` is dropped, because a replica without a controller must not keep leading.
-struct ResignOnDrop(Election);
-
-impl Drop for ResignOnDrop {
-    fn drop(&mut self) {
-        let election = &self.0;
-        let runtime = election.0.settings.locks.clock().runtime();
-        let _entered = runtime.enter();
-        let _ = election.resign(election.shutdown_limit()).now_or_never();
     }
 }
 

@@ -41,12 +41,12 @@ const CALL_WAIT: Duration = Duration::from_secs(2);
 /// A check of permissions. It ends when the last clone is dropped.
 #[derive(Debug, Clone)]
 pub(crate) struct Permissions {
-    state: watch::Receiver<State>,
+    state: watch::Receiver<Verdict>,
     _task: Option<Arc<AbortOnDropHandle<()>>>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
-enum State {
+enum Verdict {
     Waiting,
     Denied(String),
     NotDenied,
@@ -56,7 +56,7 @@ impl Default for Permissions {
     /// For a process that needs no permission.
     fn default() -> Self {
         Self {
-            state: watch::channel(State::NotDenied).1,
+            state: watch::channel(Verdict::NotDenied).1,
             _task: None,
         }
     }
@@ -85,7 +85,7 @@ impl Permissions {
     where
         F: Future<Output = Result<(), LockError>> + Send,
     {
-        let (sender, state) = watch::channel(State::Waiting);
+        let (sender, state) = watch::channel(Verdict::Waiting);
         let task = runtime.spawn(async move {
             tokio::join!(
                 check_until_granted(ask, action, stream, &sender),
@@ -101,17 +101,17 @@ impl Permissions {
     /// Why the process is not ready.
     pub(crate) fn problem(&self) -> Option<String> {
         match &*self.state.borrow() {
-            State::Waiting => Some("waiting for the check of the permissions".to_owned()),
-            State::Denied(problem) => Some(problem.clone()),
-            State::NotDenied => None,
+            Verdict::Waiting => Some("waiting for the check of the permissions".to_owned()),
+            Verdict::Denied(problem) => Some(problem.clone()),
+            Verdict::NotDenied => None,
         }
     }
 
     /// Returns the error of the last answer, if that was a denial.
     pub(crate) fn denial(&self) -> Option<LockError> {
         match &*self.state.borrow() {
-            State::Denied(problem) => Some(LockError::ActionRequired(problem.clone())),
-            State::Waiting | State::NotDenied => None,
+            Verdict::Denied(problem) => Some(LockError::ActionRequired(problem.clone())),
+            Verdict::Waiting | Verdict::NotDenied => None,
         }
     }
 
@@ -119,14 +119,14 @@ impl Permissions {
     pub(crate) async fn wait(&self, limit: Option<Duration>) -> Result<(), LockError> {
         let limit = limit.unwrap_or(Duration::MAX).max(CALL_WAIT);
         let mut state = self.state.clone();
-        drop(timeout(limit, state.wait_for(|state| *state == State::NotDenied)).await);
+        drop(timeout(limit, state.wait_for(|state| *state == Verdict::NotDenied)).await);
         self.denial().map_or(Ok(()), Err)
     }
 
     /// Waits a moment for the first answer, so that a healthy process passes its first probe.
     pub(crate) fn wait_briefly(&self) -> impl Future<Output = ()> + use<> {
         let mut state = self.state.clone();
-        async move { drop(timeout(PROBE_WAIT, state.wait_for(|state| *state != State::Waiting)).await) }
+        async move { drop(timeout(PROBE_WAIT, state.wait_for(|state| *state != Verdict::Waiting)).await) }
     }
 }
 
@@ -135,7 +135,7 @@ async fn check_until_granted<F: Future<Output = Result<(), LockError>>>(
     ask: impl Fn() -> F,
     action: &'static str,
     stream: Option<StreamName>,
-    state: &watch::Sender<State>,
+    state: &watch::Sender<Verdict>,
 ) {
     let stream = stream.map(display);
     let mut failures = 0_u32;
@@ -143,7 +143,7 @@ async fn check_until_granted<F: Future<Output = Result<(), LockError>>>(
     while let Err(error) = ask().await {
         let stream = stream.clone();
         if let LockError::ActionRequired(error) = error {
-            state.send_replace(State::Denied(error.clone()));
+            state.send_replace(Verdict::Denied(error.clone()));
             if last_logged.is_due(error.clone(), LOG_AGAIN) {
                 log!(warn, target: ELECTION, stream, error = display(error), "not ready, because this process could not {action}");
             }
@@ -153,16 +153,16 @@ async fn check_until_granted<F: Future<Output = Result<(), LockError>>>(
         failures = failures.saturating_add(1);
         sleep(backoff(BACKOFF, BACKOFF_MAX, failures)).await;
     }
-    if let State::Denied(_) = state.send_replace(State::NotDenied) {
+    if let Verdict::Denied(_) = state.send_replace(Verdict::NotDenied) {
         log!(info, target: ELECTION, stream, "no permission is missing any more to {action}");
     }
 }
 
-async fn stop_waiting(state: &watch::Sender<State>) {
+async fn stop_waiting(state: &watch::Sender<Verdict>) {
     sleep(UNREADY_TIMEOUT).await;
     state.send_modify(|state| {
-        if *state == State::Waiting {
-            *state = State::NotDenied;
+        if *state == Verdict::Waiting {
+            *state = Verdict::NotDenied;
         }
     });
 }

@@ -2,18 +2,11 @@
 
 use std::{io, time::Duration};
 
-use futures_util::FutureExt;
-
 /// The default and minimum timeout of a shutdown. It fits into a Pod's default grace period of 30 s.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(25);
 
-/// Installs the signal handlers immediately, and returns a future that completes on SIGTERM or Ctrl-C.
-pub(in crate::election) fn stop_signal() -> io::Result<impl Future<Output = ()>> {
-    Ok(named_stop_signal()?.map(drop))
-}
-
-/// Like [`stop_signal`], but the future returns the Unix name of the signal, for the log.
-pub(crate) fn named_stop_signal() -> io::Result<impl Future<Output = &'static str>> {
+/// Installs the signal handlers immediately, and returns a future that completes on SIGTERM or Ctrl-C, with the signal's Unix name.
+pub(crate) fn stop_signal() -> io::Result<impl Future<Output = &'static str>> {
     #[cfg(unix)]
     let (mut terminate, mut interrupt) = {
         use tokio::signal::unix::{SignalKind, signal};

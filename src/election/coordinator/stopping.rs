@@ -2,6 +2,7 @@
 
 use std::{convert::Infallible, future::pending, io, sync::Arc, time::Duration};
 
+use futures_util::FutureExt;
 use tokio::{
     join, select,
     time::{Instant, timeout},
@@ -61,7 +62,7 @@ impl LeaderElectionCoordinator {
         tokio::runtime::Handle::try_current().map_err(|_| CoordinatorError::NoRuntime)?;
         // Install the handlers before starting the streams, so that a signal cannot kill the process while it holds a lock.
         let signal = stop_signal().map_err(|error| CoordinatorError::Signals(error.to_string()))?;
-        self.run_until(signal, tokio::signal::ctrl_c()).await
+        self.run_until(signal.map(drop), tokio::signal::ctrl_c()).await
     }
 
     async fn run_until(
