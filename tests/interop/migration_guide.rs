@@ -47,8 +47,7 @@ async fn from_kubert(election: Election) -> Result<(), Box<dyn Error>> {
 fn the_new_code_of_the_migration_guide_is_compiled() {
     let source = include_str!("migration_guide.rs").replace("\n    ", "\n");
     let blocks = include_str!("../../docs/migrate.md").split("```rust\n").skip(1);
-    let blocks = blocks.map(|block| block.split_once("```").unwrap().0);
-    let new: Vec<_> = blocks.filter(|code| !code.starts_with("// Before")).collect();
+    let new: Vec<_> = blocks.map(|block| block.split_once("```").unwrap().0).collect();
     assert_eq!(new.len(), 4);
     for code in new {
         assert!(source.contains(code), "this file lacks:\n{code}");
