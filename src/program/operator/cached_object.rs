@@ -7,10 +7,14 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::{Api, Resource, ResourceExt, api::ListParams};
 use serde::Deserialize;
 
-use super::{adoption, context::FIELD_MANAGER, work_queue::Key};
+use super::{context::FIELD_MANAGER, work_queue::Key};
 use crate::{
     crd::{ChangeStreamLeader, ChangeStreamLeaderSpec, ChangeStreamLeaderStatus, HELD, READY},
-    program::observe::{conditions::Reason, resource, state::StreamState},
+    program::observe::{
+        conditions::Reason,
+        resource::{self, DISCOVERED, MANAGED_BY, has_label},
+        state::StreamState,
+    },
 };
 
 /// How many bytes of metadata are kept, as JSON. The annotations alone may have 256 kB.
@@ -38,7 +42,7 @@ pub(crate) struct CachedObject {
 impl From<ChangeStreamLeader> for CachedObject {
     fn from(object: ChangeStreamLeader) -> Self {
         let is_discovered = resource::is_discovered(&object);
-        let is_adoption_pending = !is_discovered && adoption::looks_discovered(&object);
+        let is_adoption_pending = !is_discovered && looks_discovered(&object);
         let mut metadata = object.metadata;
         let status = object.status.unwrap_or_default();
         let mut owners = metadata.managed_fields.take().into_iter().flatten();
@@ -69,6 +73,17 @@ impl From<ChangeStreamLeader> for CachedObject {
             is_truncated,
         }
     }
+}
+
+/// Whether the object has the operator's label or its owner reference.
+fn looks_discovered(object: &ChangeStreamLeader) -> bool {
+    // A user can also adopt an object by removing `DISCOVERED`, which leaves our owner reference. `MANAGED_BY` distinguishes that
+    // reference from one that a user has set on purpose.
+    let is_owned = object
+        .owner_references()
+        .iter()
+        .any(|owner| owner.kind == "Lease");
+    has_label(object, DISCOVERED) || (is_owned && has_label(object, MANAGED_BY))
 }
 
 impl CachedObject {

@@ -3,7 +3,7 @@
 //! Every replica runs the watches, so that a standby takes over with warm caches. Only the elected replica calls [`Controllers::run`].
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeSet, HashMap},
     pin::pin,
     sync::{Arc, Mutex},
     time::Duration,
@@ -29,15 +29,15 @@ use super::{
     context::Context,
     crash_takeover::{self, Takeovers},
     discovery::SUFFIX,
-    error_policy::with_error_policy,
+    limiter::OVERDUE_PER_SECOND,
     opt_in::{self, OptIns},
-    overdue,
     pause::{self, Pauses},
-    reconcile::{reconcile, reconcile_lease},
+    reconcile::{reconcile, reconcile_lease, with_error_policy},
     work_queue::{Key, WorkQueue},
 };
 use crate::{
     lease::protocol::wire::{Component, LOCK_AND_NOTE_SELECTOR},
+    lock::random_below,
     program::{
         observe::{
             foreign::{ELECTION_FIELDS, ELECTION_LABELS},
@@ -171,7 +171,7 @@ impl Controller {
             () = pods => {}
             () = opt_ins => {}
             () = pauses => {}
-            () = overdue::enqueue_overdue(self) => {}
+            () = self.enqueue_overdue() => {}
         }
     }
 
@@ -293,6 +293,36 @@ impl Controller {
         }
         for lease in in_namespace(&self.leases.locks, namespace) {
             self.lease_queue.resync(Key::of(&*lease));
+        }
+    }
+
+    /// Enqueues the objects whose leaders have become overdue, because a missed renewal causes no watch event. Runs until dropped.
+    ///
+    /// One scan of the cache each second is much cheaper than a requeue for each stream, which would reconcile all healthy streams
+    /// too. A requeue could also miss an overdue leader, because a renewal may arrive late.
+    async fn enqueue_overdue(&self) {
+        loop {
+            // Sleep for a random time. The controllers share the limit on `Overdue`, and otherwise the same one would always use it up first.
+            tokio::time::sleep(Duration::from_millis(500) + random_below(Duration::from_secs(1))).await;
+            let now = self.context.connection.now();
+            let leases = self.leases.locks.state_filter(|lease| lease.lock.is_overdue(now));
+            let unshown = leases
+                .iter()
+                .flat_map(|lease| self.objects_of(&Key::of(&**lease)))
+                .filter(|object| {
+                    object.status.holder_identity.is_some() && object.state != Some(StreamState::Overdue)
+                });
+            // Namespaces take turns, in a random order, so that objects whose writes keep failing cannot starve the others.
+            let mut keys: Vec<_> = unshown.map(|object| Key::of(&*object)).collect();
+            fastrand::shuffle(&mut keys);
+            let mut turns = HashMap::new();
+            keys.sort_by_cached_key(|key| {
+                let turn = turns.entry(key.namespace.clone()).and_modify(|turn| *turn += 1);
+                (*turn.or_insert(0), fastrand::u32(..))
+            });
+            for key in keys.into_iter().take(OVERDUE_PER_SECOND.into()) {
+                self.object_queue.add(key);
+            }
         }
     }
 

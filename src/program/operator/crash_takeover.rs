@@ -1,9 +1,10 @@
 //! Watches Pods, and releases each lock whose holder's container has ended. [`exits`](super::exits) decides what proves that.
 
 use std::{
-    collections::{BTreeSet, HashMap},
+    collections::{BTreeSet, HashMap, HashSet},
     convert::Infallible,
     future::pending,
+    mem::take,
     pin::pin,
     sync::{Arc, Mutex, Weak},
     time::{Duration, Instant},
@@ -31,7 +32,6 @@ use super::{
     exits::{Exits, ObservedPod},
     opt_in::{self, Offer, Permission, REVIEWS_FAIL},
     pod_lists::PAGE_SIZE,
-    selected_pods::SelectedPods,
     work_queue::Key,
 };
 use crate::{
@@ -175,6 +175,35 @@ impl Takeover {
                 }
             }
         }
+    }
+}
+
+/// The names of the Pods that match the selector. They only explain a status, and never release a lock.
+#[derive(Default)]
+struct SelectedPods {
+    /// `None` before the first list, so that a restart of the operator changes no status.
+    names: Option<HashSet<String>>,
+    /// Collects the names while a paginated list is in progress.
+    listed: HashSet<String>,
+}
+
+impl SelectedPods {
+    /// Whether no Pod of this name matches the selector. False before the first list.
+    fn lacks(&self, pod: &str) -> bool {
+        self.names.as_ref().is_some_and(|names| !names.contains(pod))
+    }
+
+    /// Applies a watch event. Returns whether the names may have changed.
+    fn apply(&mut self, event: &Event<ObservedPod>) -> bool {
+        match (event, &mut self.names) {
+            (Event::Apply(pod), Some(names)) => return names.insert(pod.name_any()),
+            (Event::Delete(pod), Some(names)) => return names.remove(&pod.name_any()),
+            (Event::Init, _) => self.listed.clear(),
+            (Event::InitApply(pod), _) => self.listed.extend([pod.name_any()]),
+            (Event::InitDone, names) => *names = Some(take(&mut self.listed)),
+            (_, None) => {}
+        }
+        matches!(event, Event::InitDone)
     }
 }
 

@@ -10,24 +10,25 @@ use std::{
 use k8s_openapi::NamespaceResourceScope;
 use kube::{
     Api, Resource, ResourceExt,
-    api::{DeleteParams, Preconditions},
+    api::{DeleteParams, Patch, PatchParams, Preconditions},
 };
 use serde::de::DeserializeOwned;
+use serde_json::{Map, Value, json};
 
 use super::{
-    adoption,
     cached_object::CachedObject,
-    context::write_params,
+    context::{FIELD_MANAGER, write_params},
     controller::Controller,
     work_queue::{Action, Key},
 };
 use crate::{
     StreamName,
+    crd::ChangeStreamLeader,
     program::{
         observe::{
             lease::ObservedLease,
             observation::Holding,
-            resource::{DISCOVERED, MANAGED_BY, new_object},
+            resource::{DISCOVERED, MANAGED_BY, has_label, new_object},
         },
         targets,
     },
@@ -87,7 +88,7 @@ pub(crate) async fn reconcile(controller: &Controller, lease: &ObservedLease) ->
         }
     }
     for object in objects.iter().filter(|object| object.is_adoption_pending) {
-        adoption::complete(object, controller.api(&**object)).await?;
+        complete_adoption(object, controller.api(&**object)).await?;
     }
     Ok(match delete_in {
         Some(delay) if !delay.is_zero() => Action::Requeue(delay),
@@ -133,6 +134,34 @@ async fn create(lease: &ObservedLease, controller: &Controller) -> kube::Result<
     let objects = Api::namespaced(client.clone(), &namespace);
     objects.create(&write_params(), &object).await?;
     tracing::info!(target: targets::OPERATOR_DISCOVERY, stream, namespace, lease = lease.name_any(), "found a new stream");
+    Ok(())
+}
+
+/// Removes the operator's labels and its owner reference from a discovered object whose spec a user has applied or changed. Otherwise,
+/// Kubernetes would delete the object with its Lease, and a label selector would still take it for a discovered one.
+async fn complete_adoption(object: &CachedObject, api: Api<ChangeStreamLeader>) -> kube::Result<()> {
+    let object = &object.for_writing(&api).await?;
+    let labels: Map<_, _> = [DISCOVERED, MANAGED_BY]
+        .into_iter()
+        .filter(|label| has_label(object, *label))
+        .map(|(key, _)| (key.to_owned(), Value::Null))
+        .collect();
+    let owners: Vec<_> = object
+        .owner_references()
+        .iter()
+        .filter(|owner| owner.kind != "Lease")
+        .collect();
+    // A merge patch replaces the whole list of owners, so the resourceVersion guards against a concurrent change.
+    let patch = json!({"metadata": {"resourceVersion": object.resource_version(), "labels": labels, "ownerReferences": owners}});
+    let params = PatchParams::apply(FIELD_MANAGER);
+    api.patch(&object.name_any(), &params, &Patch::Merge(patch))
+        .await?;
+    tracing::info!(
+        target: targets::OPERATOR_DISCOVERY, stream = object.spec.stream_name,
+        namespace = object.namespace(),
+        name = object.name_any(),
+        "somebody has applied or changed this ChangeStreamLeader, so it is no longer deleted with its Lease"
+    );
     Ok(())
 }
 

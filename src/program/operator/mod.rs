@@ -39,20 +39,16 @@
 //! | `start` | starts the controllers, the probes and the metrics, and decides readiness |
 //! | `election` | elects the replica that reconciles |
 //! | `controller` | runs the watches and the work queues |
-//! | `error_policy` | decides what follows a failed reconcile |
-//! | `reconcile` | reconciles one object or one Lease |
+//! | `reconcile` | reconciles one object or one Lease, and decides what follows a failure |
 //! | `plan` | **decides what a status says, how urgent its write is, and which Events it causes** |
 //! | `limiter` | **decides which statuses may be written now**, and how many show an `expirationTime` |
 //! | `work_queue` | decides when each key is reconciled, and shares the slots among the namespaces |
-//! | `overdue` | enqueues the objects whose leaders have become overdue |
 //! | `context` | holds the settings and the state that all controllers share |
 //! | `cached_object` | trims an object for the cache |
-//! | `discovery` | creates an object for each Lease, and deletes unused Leases |
-//! | `adoption` | hands a discovered object over to the user who has applied or changed it |
+//! | `discovery` | creates an object for each Lease, hands it over to a user who adopts it, and deletes unused Leases |
 //! | `exits` | **decides whether a Pod's status proves a crash** |
 //! | `crash_takeover` | watches Pods, and releases the locks of crashed leaders |
 //! | `pod_lists` | limits how many namespaces list their Pods at once |
-//! | `selected_pods` | knows which Pods match the selector of crash takeover |
 //! | `pause` | pauses and resumes streams as `spec.paused` asks |
 //! | `opt_in` | finds out which namespaces have granted the permissions for crash takeover and pauses |
 //! | `change` | finds the changes of leadership and the failures that become Events and log lines |
@@ -63,7 +59,6 @@
 //! `plan` gets the fields of a status from [`observe::resource`](super::observe::resource). The command line and the dashboard
 //! render the same observations.
 
-mod adoption;
 mod args;
 mod cached_object;
 mod change;
@@ -73,19 +68,16 @@ mod controller;
 mod crash_takeover;
 mod discovery;
 mod election;
-mod error_policy;
 mod events;
 mod exits;
 mod limiter;
 mod metrics;
 mod opt_in;
-mod overdue;
 mod pause;
 mod plan;
 mod pod_lists;
 mod reconcile;
 mod requests;
-mod selected_pods;
 mod start;
 mod work_queue;
 
