@@ -1,26 +1,29 @@
-//! Finds the Pod of this process, and starts and stops the task that reconciles the labels.
+//! Labels the Pod of this process while it leads. The same task runs the rounds of [`former`](super::former).
 
 use std::time::Duration;
 
-use kube::Api;
+use kube::{Api, api::ObjectMeta};
 use tokio::{
     runtime::Handle,
     select,
     sync::{Notify, watch},
-    time::timeout,
+    time::{sleep, timeout},
 };
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use super::{
-    marks::{Lead, LockTokens, Names},
-    pods::Pods,
+    marks::{Labels, Lead, LockTokens, Names, PREFIX},
+    pods::{Error, Pods, RETRY},
 };
 use crate::{
     StreamName,
     election::Permissions,
     lease::{Naming, lease_name},
     program::{options::store::Store, targets, usage::usage},
-    support::log::{flush, log},
+    support::{
+        last_logged::{LOG_AGAIN, LastLogged},
+        log::{flush, log},
+    },
 };
 
 /// How long an exit waits until the labels are removed.
@@ -29,9 +32,9 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 /// The state that the two loops share.
 pub(crate) struct Labeler {
     pub(super) pods: Pods,
-    pub(super) names: Names,
+    names: Names,
     /// Set if this process can lead only one stream: the label of that stream. The Pod's other labels then belong to other processes.
-    pub(super) only_label: Option<String>,
+    only_label: Option<String>,
     pub(super) lock_tokens: watch::Sender<LockTokens>,
     /// Notified when a list of Pods shows that our own Pod lacks a label.
     pub(super) label_missing: Notify,
@@ -98,6 +101,89 @@ impl Labeler {
             }
         }));
         LabelTask { task, stop }
+    }
+
+    /// Labels the Pod of this process while it leads. Returns once `stop` is cancelled, and the labels are removed.
+    async fn label_own_pod(
+        &self,
+        mut changes: watch::Receiver<impl Sized>,
+        leads: impl Fn() -> Vec<Lead>,
+        stop: CancellationToken,
+    ) {
+        let mut last_logged = LastLogged::default();
+        // The labels on the Pod. `None` at the start, and after a request that may or may not have been applied.
+        let mut written = None;
+        let mut announced = Labels::new();
+        let mut needs_repair = false;
+        loop {
+            let is_stopping = stop.is_cancelled();
+            let (wanted, lock_tokens) = self.names.wanted(if is_stopping { Vec::new() } else { leads() });
+            if *self.lock_tokens.borrow() != lock_tokens {
+                self.lock_tokens.send_replace(lock_tokens);
+            }
+            if written.as_ref() != Some(&wanted) || (needs_repair && !wanted.is_empty()) {
+                match self.write(written.take(), &wanted).await {
+                    Ok(()) => {
+                        log_new(&wanted, &announced);
+                        announced.clone_from(&wanted);
+                        written = Some(wanted);
+                    }
+                    Err(error) if last_logged.is_due(error.to_string(), LOG_AGAIN) => {
+                        error.log(&format!(
+                            "cannot update the labels of the Pod {}. Trying again",
+                            self.pods.own
+                        ));
+                    }
+                    Err(_) => {}
+                }
+            }
+            if is_stopping && written.is_some() {
+                return;
+            }
+            needs_repair = select! {
+                () = self.label_missing.notified() => true,
+                Ok(()) = changes.changed() => false,
+                () = stop.cancelled(), if !is_stopping => false,
+                // The periodic check also notices locks that have expired.
+                () = sleep(RETRY) => false,
+            };
+        }
+    }
+
+    async fn write(&self, written: Option<Labels>, wanted: &Labels) -> Result<(), Error> {
+        let old = match written {
+            Some(written) => written,
+            None => {
+                // The reply to a patch shows the Pod, so the Role needs no `get`.
+                let pod = self.pods.relabel_own(&Labels::new(), wanted).await?;
+                let leftovers = self.leftovers(pod, wanted);
+                if leftovers.is_empty() {
+                    return Ok(());
+                }
+                leftovers
+            }
+        };
+        self.pods.relabel_own(&old, wanted).await.map(drop)
+    }
+
+    /// The unwanted labels of ours on `pod`. They remain after a failed request, or after a restart of this process.
+    fn leftovers(&self, pod: ObjectMeta, wanted: &Labels) -> Labels {
+        let is_ours = |label: &String| match &self.only_label {
+            Some(only) => label == only,
+            None => label.starts_with(PREFIX),
+        };
+        let labels = pod.labels.unwrap_or_default().into_keys();
+        labels
+            .filter(|label| is_ours(label) && !wanted.contains_key(label))
+            .map(|label| (label, None))
+            .collect()
+    }
+}
+
+/// Logs each label that the Pod has just received, because users cannot guess the label of a stream whose name is encoded.
+fn log_new(written: &Labels, announced: &Labels) {
+    for label in written.keys().filter(|label| !announced.contains_key(*label)) {
+        log!(info, target: targets::LABEL, "a Service can select the leader with {label}=true");
     }
 }
 

@@ -3,15 +3,13 @@
 //! | file | what it does |
 //! |---|---|
 //! | `marks` | names the label of a stream, and decides whose label is outdated |
-//! | `labeler` | finds the Pod of this process, and runs the two loops below. A slow request of one never delays the other |
-//! | `own` | labels this Pod while it leads |
+//! | `labeler` | labels this Pod while it leads, and runs `former` beside that. A slow request of one never delays the other |
 //! | `former` | removes the labels of former leaders, which may be frozen or cut off |
 //! | `pods` | sends the requests, each with a deadline |
 
 mod former;
 mod labeler;
 mod marks;
-mod own;
 mod pods;
 
 #[cfg(target_os = "linux")]
