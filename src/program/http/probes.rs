@@ -1,15 +1,24 @@
 //! The routes for probes and metrics.
 
-use std::sync::Arc;
+use std::{fmt, sync::Arc};
 
 use axum::{Router, http::StatusCode, response::IntoResponse, routing::get};
-use prometheus_client::{encoding::text::encode, registry::Registry};
+use prometheus_client::{
+    collector::Collector,
+    encoding::{DescriptorEncoder, EncodeMetric, text::encode},
+    metrics::{MetricType, gauge::ConstGauge},
+    registry::Registry,
+};
 use tower::ServiceExt;
 
 use super::Address;
-use crate::support::{probe_server, runtime};
+use crate::{
+    placement::Replica,
+    support::{probe_server, runtime},
+};
 
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+pub(crate) const STANDBYS_HELP: &str = "How many replicas stand by for the stream, if its replicas spread";
 
 /// Serves these routes at the `--metrics-bind-address` of `run` or `serve` from now on.
 ///
@@ -58,4 +67,20 @@ pub(crate) fn metrics(registry: Registry) -> Router {
         }
     };
     Router::new().route("/metrics", get(metrics))
+}
+
+/// The metric `stream_standbys` of `run` and `serve`.
+#[derive(Debug)]
+pub(crate) struct StandbysMetric(pub(crate) Option<Arc<Replica>>);
+
+impl Collector for StandbysMetric {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let mut family =
+            encoder.encode_descriptor("stream_standbys", STANDBYS_HELP, None, MetricType::Gauge)?;
+        for (stream, count) in self.0.iter().flat_map(|replica| replica.standbys()) {
+            let count = ConstGauge::new(i64::try_from(count).unwrap_or(i64::MAX));
+            count.encode(family.encode_family(&[("stream", stream.as_str())])?)?;
+        }
+        Ok(())
+    }
 }

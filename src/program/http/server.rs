@@ -1,14 +1,13 @@
-//! Serves routes, with or without TLS.
+//! Listens on an address, and serves routes.
 
-use std::{net::SocketAddr, path::PathBuf};
+use std::net::SocketAddr;
 
 use anyhow::anyhow;
-use axum::{Router, middleware::from_fn_with_state};
-use axum_server::{Server, accept::Accept, tls_rustls::RustlsAcceptor};
-use kube::Client;
+use axum::Router;
+use axum_server::{Server, accept::Accept};
 use tokio::net::TcpListener;
 
-use super::{Address, auth, tls};
+use super::Address;
 use crate::{
     program::targets,
     support::probe_server::{HEAD_LIMIT, HEAD_MAX},
@@ -30,24 +29,6 @@ impl Address {
 /// Serves these routes until dropped.
 pub(crate) async fn serve(listener: TcpListener, routes: Router) {
     run(Server::<SocketAddr>::from_listener(listener), routes).await;
-}
-
-/// Serves these routes over TLS, to clients whose token the API server accepts. The certificate is in `cert_dir`, or is self-signed.
-///
-/// # Errors
-/// The certificate cannot be used.
-pub(crate) async fn serve_securely(
-    listener: TcpListener,
-    routes: Router,
-    cert_dir: Option<PathBuf>,
-    client: Client,
-) -> anyhow::Result<impl Future<Output = ()> + Send> {
-    let config = tls::load(cert_dir.as_deref()).await?;
-    let server = Server::<SocketAddr>::from_listener(listener).acceptor(RustlsAcceptor::new(config.clone()));
-    let routes = routes.route_layer(from_fn_with_state(client, auth::check));
-    Ok(async move {
-        tokio::join!(run(server, routes), tls::reload(config, cert_dir));
-    })
 }
 
 /// Serves these routes until dropped, or until the server's handle ends it.
