@@ -37,8 +37,7 @@ impl Context {
     /// Sends a Kubernetes Event, unless they are turned off.
     pub(crate) async fn publish(&self, change: &Change, regarding: &ObjectReference) {
         if let Some(events) = &self.events {
-            let Change { type_, reason, text } = change;
-            events.publish(regarding, *type_, reason, text).await;
+            events.publish(change, regarding).await;
         }
     }
 }

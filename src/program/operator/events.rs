@@ -18,6 +18,7 @@ use serde_json::json;
 use tokio::time::{Instant, timeout};
 
 use super::{
+    change::Change,
     context::{FIELD_MANAGER, write_params},
     discovery::NAME_MAX,
     limiter::FixedWindow,
@@ -43,7 +44,7 @@ pub(crate) struct Events {
     client: Client,
     instance: String,
     /// The current window of each namespace and Event type.
-    periods: Mutex<HashMap<(String, String), Period>>,
+    periods: Mutex<HashMap<(String, EventType), Period>>,
 }
 
 /// The Events of one type that were sent in one namespace during the current window.
@@ -93,24 +94,18 @@ impl Events {
     }
 
     /// Sends an Event on a best-effort basis, without a retry. The log says why Events are dropped.
-    pub(crate) async fn publish(
-        &self,
-        regarding: &ObjectReference,
-        type_: EventType,
-        reason: &'static str,
-        note: &str,
-    ) {
-        let type_ = format!("{type_:?}");
-        let key = (regarding.namespace.clone().unwrap_or_default(), type_.clone());
+    pub(crate) async fn publish(&self, change: &Change, regarding: &ObjectReference) {
+        let type_ = change.type_;
+        let key = (regarding.namespace.clone().unwrap_or_default(), type_);
         let uid = regarding.uid.clone().unwrap_or_default();
         let admitted = {
             let mut periods = lock(&self.periods);
             periods.retain(|_, period| !period.window.has_elapsed(PERIOD, Instant::now()));
             let period = periods.entry(key.clone()).or_default();
-            period.admit(&uid, reason, shorten(note, NOTE_MAX))
+            period.admit(&uid, change.reason, shorten(&change.text, NOTE_MAX))
         };
         let result = match admitted {
-            Some(event) => timeout(SEND_TIMEOUT, self.send(regarding, &type_, event))
+            Some(event) => timeout(SEND_TIMEOUT, self.send(regarding, type_, event))
                 .await
                 .map_err(|_| "the API server is slow"),
             None => Err("there are too many"),
@@ -121,7 +116,7 @@ impl Events {
                 period.has_warned = true;
                 tracing::warn!(
                     target: targets::OPERATOR_CHANGE, namespace = key.0, name = regarding.name,
-                    "leaving out {type_} Events in this namespace, because {cause}. The statuses and this log still show the changes"
+                    "leaving out {type_:?} Events in this namespace, because {cause}. The statuses and this log still show the changes"
                 );
             }
             // The client logs requests that fail.
@@ -130,7 +125,12 @@ impl Events {
     }
 
     /// Updates the series of a repeated Event, or else creates the Event.
-    async fn send(&self, regarding: &ObjectReference, type_: &str, mut sent: Sent) -> kube::Result<Sent> {
+    async fn send(
+        &self,
+        regarding: &ObjectReference,
+        type_: EventType,
+        mut sent: Sent,
+    ) -> kube::Result<Sent> {
         let namespace = regarding.namespace.as_deref().unwrap_or_default();
         let api = Api::<Event>::namespaced(self.client.clone(), namespace);
         let now = MicroTime(Timestamp::now());
@@ -146,7 +146,7 @@ impl Events {
         (sent.name, sent.count) = (name(regarding), 1);
         let mut event = Event {
             regarding: Some(regarding.clone()),
-            type_: Some(type_.to_owned()),
+            type_: Some(format!("{type_:?}")),
             reason: Some(sent.reason.to_owned()),
             action: Some(sent.reason.to_owned()),
             note: Some(sent.note.clone()),
@@ -184,6 +184,14 @@ mod tests {
 
     use super::*;
 
+    fn change(type_: EventType, text: &str) -> Change {
+        Change {
+            type_,
+            reason: "Reason",
+            text: text.to_owned(),
+        }
+    }
+
     #[tokio::test(start_paused = true)]
     async fn a_repetition_is_counted_unless_the_event_has_timed_out_or_was_deleted() {
         for (latency_ms, patch_code, expected) in [
@@ -209,9 +217,8 @@ mod tests {
             let events = Events::new(Client::new(server, "default"), "pod");
             let regarding = ObjectReference::default();
             for _ in 0..2 {
-                events
-                    .publish(&regarding, EventType::Normal, "Reason", "note")
-                    .await;
+                let change = change(EventType::Normal, "note");
+                events.publish(&change, &regarding).await;
             }
             assert_eq!(lock(&methods).join(" "), expected);
         }
@@ -234,9 +241,8 @@ mod tests {
                     ..ObjectReference::default()
                 };
                 for number in 0..each {
-                    events
-                        .publish(&regarding, type_, "Reason", &format!("{}", number % 7))
-                        .await;
+                    let change = change(type_, &format!("{}", number % 7));
+                    events.publish(&change, &regarding).await;
                 }
             }
             requests.swap(0, Ordering::SeqCst)
