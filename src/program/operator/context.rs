@@ -4,10 +4,17 @@ use std::sync::{Arc, Mutex};
 
 use k8s_openapi::api::core::v1::ObjectReference;
 use kube::{Client, Config, api::PostParams};
+use tokio::sync::Semaphore;
 
 use super::{
-    Args, change::Change, events::Events, limiter::Limiter, metrics::Metrics, opt_in::Offer,
-    pod_lists::PodLists, requests::Requests,
+    Args,
+    change::Change,
+    events::Events,
+    limiter::Limiter,
+    metrics::Metrics,
+    opt_in::Offer,
+    pod_lists::PAGES_AT_ONCE,
+    requests::{Need, Requests},
 };
 use crate::program::observe::connection::Connection;
 
@@ -28,12 +35,33 @@ pub(crate) struct Context {
     /// `None` if the operator sends no Events.
     pub(crate) events: Option<Events>,
     pub(crate) limiter: Mutex<Limiter>,
-    pub(crate) pod_lists: PodLists,
+    /// A permit for each page of Pods that may be read at once.
+    pub(crate) pod_pages: Semaphore,
     /// `None` if namespaces cannot opt in.
     pub(crate) offer: Option<Offer>,
 }
 
 impl Context {
+    /// `name` is the name of this replica in its Events.
+    pub(crate) fn new(args: Args, config: Config, metrics: Metrics, name: &str) -> anyhow::Result<Self> {
+        let connection = Connection::new(config.clone())?;
+        let (client, requests) = Requests::client(&connection, &metrics.api_requests, Need::Required);
+        Ok(Self {
+            events: args.events.then(|| Events::new(client.clone(), name)),
+            client,
+            optional_client: Requests::client(&connection, &metrics.api_requests, Need::Optional).0,
+            offer: Offer::new(&args, &metrics, &connection),
+            started: connection.now(),
+            config,
+            connection,
+            pod_pages: Semaphore::new(PAGES_AT_ONCE),
+            limiter: Mutex::new(Limiter::new(args.status_writes_per_second)),
+            requests,
+            metrics,
+            args,
+        })
+    }
+
     /// Sends a Kubernetes Event, unless they are turned off.
     pub(crate) async fn publish(&self, change: &Change, regarding: &ObjectReference) {
         if let Some(events) = &self.events {

@@ -31,7 +31,7 @@ use super::{
     controller::{Controller, in_namespace},
     exits::{Exits, ObservedPod},
     opt_in::{self, Offer, Permission, REVIEWS_FAIL},
-    pod_lists::PAGE_SIZE,
+    pod_lists::{PAGE_SIZE, pace},
     work_queue::Key,
 };
 use crate::{
@@ -124,11 +124,8 @@ fn watch_pods<'a>(
     let (no_pods, _) = store();
     let pods = Api::namespaced(client.clone(), namespace);
     async move {
-        let mut events = pin!(
-            context
-                .pod_lists
-                .pace(watch(pods, config, Recovery::Resume, no_pods))
-        );
+        let events = watch(pods, config, Recovery::Resume, no_pods);
+        let mut events = pin!(pace(&context.pod_pages, events));
         // Look for a refusal after each error of the watch, and on a timer, because no watch reports a change of permissions.
         let mut polls = interval(REFUSAL_POLL);
         polls.set_missed_tick_behavior(MissedTickBehavior::Delay);

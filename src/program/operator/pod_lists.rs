@@ -7,40 +7,30 @@ use tokio::sync::Semaphore;
 
 pub(crate) const PAGE_SIZE: u32 = 100;
 /// With Pods of 15 kB, this many pages need about 25 MB.
-const PAGES_AT_ONCE: usize = 8;
+pub(crate) const PAGES_AT_ONCE: usize = 8;
 
-pub(crate) struct PodLists(Semaphore);
-
-impl Default for PodLists {
-    fn default() -> Self {
-        Self(Semaphore::new(PAGES_AT_ONCE))
-    }
-}
-
-impl PodLists {
-    /// Lets each page of a watcher's lists wait for its turn, so a namespace with many Pods does not hold the others up. Once a list
-    /// is complete, the events of its watch never wait.
-    pub(crate) fn pace<K, E>(
-        &self,
-        events: impl Stream<Item = Result<Event<K>, E>>,
-    ) -> impl Stream<Item = Result<Event<K>, E>> {
-        // `listed` counts the Pods of a list that is under way.
-        let state = (Box::pin(events), None, None);
-        unfold(state, move |(mut events, listed, mut permit)| async move {
-            // The watcher requests a page when it is polled after the last Pod of the page before.
-            if listed.is_some_and(|listed: u32| listed.is_multiple_of(PAGE_SIZE)) {
-                drop(permit);
-                permit = self.0.acquire().await.ok();
-            }
-            let event = events.next().await?;
-            let listed = match event {
-                Ok(Event::Init) => Some(0),
-                Ok(Event::InitApply(_)) => listed.map(|listed| listed + 1),
-                _ => None,
-            };
-            Some((event, (events, listed, permit.filter(|_| listed.is_some()))))
-        })
-    }
+/// Lets each page of a watcher's lists wait for a permit of `pages`, so a namespace with many Pods does not hold the others up. Once a
+/// list is complete, the events of its watch never wait.
+pub(crate) fn pace<K, E>(
+    pages: &Semaphore,
+    events: impl Stream<Item = Result<Event<K>, E>>,
+) -> impl Stream<Item = Result<Event<K>, E>> {
+    // `listed` counts the Pods of a list that is under way.
+    let state = (Box::pin(events), None, None);
+    unfold(state, move |(mut events, listed, mut permit)| async move {
+        // The watcher requests a page when it is polled after the last Pod of the page before.
+        if listed.is_some_and(|listed: u32| listed.is_multiple_of(PAGE_SIZE)) {
+            drop(permit);
+            permit = pages.acquire().await.ok();
+        }
+        let event = events.next().await?;
+        let listed = match event {
+            Ok(Event::Init) => Some(0),
+            Ok(Event::InitApply(_)) => listed.map(|listed| listed + 1),
+            _ => None,
+        };
+        Some((event, (events, listed, permit.filter(|_| listed.is_some()))))
+    })
 }
 
 #[cfg(test)]
@@ -54,7 +44,7 @@ mod tests {
 
     /// The second at which each namespace has its list. A page takes a second, and a namespace with 0 pages fails after one.
     async fn finished(pages: &[u32]) -> Vec<u64> {
-        let (lists, begun) = (PodLists::default(), Instant::now());
+        let (permits, begun) = (Semaphore::new(PAGES_AT_ONCE), Instant::now());
         let list = async |pages: &u32| {
             let pods = (0..(pages * PAGE_SIZE).saturating_sub(1)).map(|pod| Ok(Event::InitApply(pod)));
             let end = if *pages == 0 { Err(()) } else { Ok(Event::InitDone) };
@@ -67,7 +57,7 @@ mod tests {
                 }
                 event
             });
-            lists.pace(events).count().await;
+            pace(&permits, events).count().await;
             begun.elapsed().as_secs()
         };
         join_all(pages.iter().map(list)).await

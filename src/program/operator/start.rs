@@ -1,9 +1,6 @@
 //! Starts and stops the operator.
 
-use std::{
-    future::ready,
-    sync::{Arc, Mutex},
-};
+use std::{future::ready, sync::Arc};
 
 use kube::Resource;
 use prometheus_client::registry::Registry;
@@ -14,16 +11,11 @@ use super::{
     context::{Context, FIELD_MANAGER},
     controller::{Controller, Controllers},
     election::Candidate,
-    events::Events,
-    limiter::Limiter,
     metrics::Metrics,
-    opt_in::Offer,
-    pod_lists::PodLists,
-    requests::{Need, Requests},
 };
 use crate::program::{
     http,
-    observe::{connection::Connection, lease::ObservedLease},
+    observe::lease::ObservedLease,
     process::{block_on, start_log, stop_signal},
     targets,
     usage::usage,
@@ -47,23 +39,7 @@ async fn operate(args: Args) -> anyhow::Result<()> {
     let name = std::env::var("POD_NAME").ok().filter(|name| !name.is_empty());
     let name = name.unwrap_or_else(|| FIELD_MANAGER.to_owned());
     let mut registry = Registry::with_prefix("leasewarden");
-    let metrics = Metrics::new(&mut registry);
-    let connection = Connection::new(config.clone())?;
-    let (client, requests) = Requests::client(&connection, &metrics.api_requests, Need::Required);
-    let context = Context {
-        events: args.events.then(|| Events::new(client.clone(), &name)),
-        client,
-        optional_client: Requests::client(&connection, &metrics.api_requests, Need::Optional).0,
-        offer: Offer::new(&args, &metrics, &connection),
-        started: connection.now(),
-        config,
-        connection,
-        pod_lists: PodLists::default(),
-        limiter: Mutex::new(Limiter::new(args.status_writes_per_second)),
-        requests,
-        metrics,
-        args,
-    };
+    let context = Context::new(args, config, Metrics::new(&mut registry), &name)?;
     // All tasks end when this is dropped.
     let mut tasks = JoinSet::new();
     let controllers = Arc::new(Controllers::start(context, &mut tasks));
