@@ -42,24 +42,16 @@ impl fmt::Debug for Controllers {
 impl Collector for Controllers {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let version = [("version", env!("CARGO_PKG_VERSION")), ("revision", REVISION)];
-        gauges(
-            &mut encoder,
-            "build_info",
-            "The build of the operator",
-            [(version, 1)],
-        )?;
+        let help = "The build of the operator";
+        gauges(&mut encoder, "build_info", help, [(version, 1)])?;
 
         let failing = self.context.requests.failing();
-        let failing = failing
+        let failing: BTreeSet<_> = failing
             .iter()
-            .map(|kind| ([("verb", kind.verb), ("resource", &kind.resource)], 1));
+            .map(|kind| ([("verb", kind.verb), ("resource", &kind.resource)], 1))
+            .collect();
         let help = "1 if the last request of this kind failed";
-        gauges(
-            &mut encoder,
-            "request_failing",
-            help,
-            BTreeSet::from_iter(failing),
-        )?;
+        gauges(&mut encoder, "request_failing", help, failing)?;
 
         let help = "1 if this replica writes the statuses";
         let family = encoder.encode_descriptor("operator_leader", help, None, MetricType::Gauge)?;
@@ -213,9 +205,8 @@ impl<'a> StreamEncoder<'a, '_> {
         })?;
         let too_long = "1 if a crashed holder would block the stream for more than a day";
         self.gauge("stream_ttl_too_long", too_long, |stream| stream.ttl_too_long)?;
-        self.gauge("stream_paused", "1 if the stream is paused", |stream| {
-            stream.paused
-        })?;
+        let paused = "1 if the stream is paused";
+        self.gauge("stream_paused", paused, |stream| stream.paused)?;
         self.gauge("stream_standbys", STANDBYS_HELP, |stream| stream.standbys)?;
         let holder = "The instance that leads the stream";
         self.info("stream_holder_info", holder, |stream| {
@@ -261,12 +252,8 @@ impl<'a> StreamEncoder<'a, '_> {
 
     fn gauge(&mut self, name: &str, help: &str, value: impl Fn(&Stream<'a>) -> Option<i64>) -> fmt::Result {
         let series = |stream: &Stream<'a>| Some((stream.labels, value(stream)?));
-        gauges(
-            &mut self.encoder,
-            name,
-            help,
-            self.streams.iter().filter_map(series),
-        )
+        let series = self.streams.iter().filter_map(series);
+        gauges(&mut self.encoder, name, help, series)
     }
 
     /// A gauge that is always 1, and has more labels.
@@ -275,12 +262,8 @@ impl<'a> StreamEncoder<'a, '_> {
         L: EncodeLabelSet,
     {
         let series = |stream: &Stream<'a>| Some(((stream.labels, labels(stream)?), 1));
-        gauges(
-            &mut self.encoder,
-            name,
-            help,
-            self.streams.iter().filter_map(series),
-        )
+        let series = self.streams.iter().filter_map(series);
+        gauges(&mut self.encoder, name, help, series)
     }
 
     fn counter(&mut self, name: &str, help: &str, value: impl Fn(&Stream<'a>) -> Option<i64>) -> fmt::Result {
