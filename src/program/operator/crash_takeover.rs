@@ -163,10 +163,8 @@ impl Takeover {
         }
         if self.exits.apply(event, Instant::now()) {
             for lease in leases() {
-                if lease
-                    .container
-                    .as_ref()
-                    .is_some_and(|mark| self.exits.get(mark).is_some())
+                if let Some(mark) = &lease.container
+                    && self.exits.get(mark).is_some()
                 {
                     controller.lease_queue.add(Key::of(&*lease));
                 }

@@ -57,17 +57,14 @@ fn proven_exits(pod: &ObservedPod) -> impl Iterator<Item = (MarkHash, Exit)> {
         if !(0..255).contains(&code) {
             return None;
         }
-        let hash = hash_in(end.message.as_ref()?)?;
-        Some((
-            hash,
-            Exit {
-                pod: pod.name_any(),
-                reason,
-                code,
-                is_stop: pod.metadata.deletion_timestamp.is_some() && STOP_CODES.contains(&code),
-                forget_at: None,
-            },
-        ))
+        let exit = Exit {
+            pod: pod.name_any(),
+            reason,
+            code,
+            is_stop: pod.metadata.deletion_timestamp.is_some() && STOP_CODES.contains(&code),
+            forget_at: None,
+        };
+        Some((hash_in(end.message.as_ref()?)?, exit))
     };
     let status = &pod.status;
     [
@@ -117,12 +114,10 @@ impl Exits {
 
     /// Starts the [`RETENTION`] period for the exits of one Pod, or of all Pods if `pod` is `None`.
     fn forget_later(&mut self, pod: Option<&str>, now: Instant) {
-        for exit in self
-            .0
-            .values_mut()
-            .filter(|exit| pod.is_none_or(|pod| pod == exit.pod))
-        {
-            exit.forget_at.get_or_insert(now + RETENTION);
+        for exit in self.0.values_mut() {
+            if pod.is_none_or(|pod| pod == exit.pod) {
+                exit.forget_at.get_or_insert(now + RETENTION);
+            }
         }
     }
 }

@@ -156,12 +156,11 @@ pub(crate) fn permission(controller: &Controller, namespace: &str, listed: &[Str
 pub(crate) fn keep_reviewing(controller: &Controller, namespace: &str, listed: &[String]) {
     if offer(controller, namespace).is_some() && listed.iter().all(|listed| listed != namespace) {
         let OptIns { queue, namespaces } = &controller.opt_ins;
-        if !lock(namespaces).contains_key(namespace) {
+        let mut namespaces = lock(namespaces);
+        if !namespaces.contains_key(namespace) {
             queue.add(Key::new(Some(namespace), ""));
         }
-        controller
-            .opt_ins
-            .update(namespace, |reviewed| reviewed.is_needed = true);
+        namespaces.entry(namespace.into()).or_default().is_needed = true;
     }
 }
 

@@ -92,11 +92,8 @@ fn permission(controller: &Controller, key: &Key) -> Permission {
 
 /// The holder's name, if the stream is paused.
 fn pause_of(lease: &ObservedLease, now: Timestamp) -> Option<&str> {
-    let lock = &lease.lock;
-    if !matches!(lock.phase(now), Phase::Paused { .. }) {
-        return None;
-    }
-    Some(lock.term.as_ref()?.holder.as_str())
+    let holder = &lease.lock.term.as_ref()?.holder;
+    matches!(lease.lock.phase(now), Phase::Paused { .. }).then_some(holder)
 }
 
 /// The step that this Lease needs, if the operator may take it.
@@ -114,20 +111,16 @@ fn needed_step(controller: &Controller, key: &Key) -> Option<Step> {
         object.spec.paused.is_some() && lease.is_none_or(|lease| lease.may_lock(&object.spec.stream_name))
     });
     let Some(object) = objects.iter().min_by_key(|object| &object.metadata.name) else {
+        let holder = holder.filter(|holder| Holder::of(holder).is_declared_pause())?;
         return Some(Step::Resume {
-            holder: holder
-                .filter(|holder| Holder::of(holder).is_declared_pause())?
-                .to_owned(),
+            holder: holder.to_owned(),
             stream: lease?.stream().to_owned(),
         });
     };
-    let stream = &object.spec.stream_name;
-    let reason = &object.spec.paused.as_ref()?.reason;
-    let is_done = Holder::pause_id(reason, DECLARED).is_ok_and(|own| holder == Some(own.as_str()));
-    (!is_done).then(|| Step::Pause {
-        stream: stream.clone(),
-        reason: reason.clone(),
-    })
+    let stream = object.spec.stream_name.clone();
+    let reason = object.spec.paused.as_ref()?.reason.clone();
+    let is_done = Holder::pause_id(&reason, DECLARED).is_ok_and(|own| holder == Some(own.as_str()));
+    (!is_done).then_some(Step::Pause { stream, reason })
 }
 
 /// If the Lease's stream has to be paused or resumed, finds out whether that is permitted, and enqueues the Lease.
