@@ -4,7 +4,6 @@ use std::{convert::Infallible, pin::pin, sync::Arc, time::Duration};
 
 use axum::{
     body::Body,
-    extract::State,
     http::header::CONTENT_TYPE,
     response::{IntoResponse, Response},
 };
@@ -107,7 +106,7 @@ impl IntoResponse for Lines {
     }
 }
 
-pub(super) async fn lead(State(app): State<Arc<App>>, post: Post<Lead>) -> Result<Lines, Problem> {
+pub(super) async fn lead(app: Arc<App>, post: Post<Lead>) -> Result<Lines, Problem> {
     let (asked, stream, headers) = (app.now(), post.stream, &post.headers);
     let (reports, kind) = (
         Reports::of(headers)?,

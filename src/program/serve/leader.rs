@@ -2,16 +2,15 @@
 
 use std::{sync::Arc, time::Duration};
 
-use axum::extract::State;
 use tokio::time::timeout;
 
 use super::{
     app::{App, Leader},
     held::{Grant, millis},
-    json::{Json, StreamPath},
+    json::Json,
     problem::{Code, Problem},
 };
-use crate::{LockService, lock::Holder, support::mutex::lock};
+use crate::{LockService, StreamName, lock::Holder, support::mutex::lock};
 
 /// How long an answer is used again without asking the API server.
 const CACHE_TTL: Duration = Duration::from_secs(1);
@@ -20,10 +19,7 @@ const STALE_IF_ERROR: Duration = Duration::from_secs(15);
 /// How long to wait for the API server. Many probes fail after a second.
 const TIMEOUT: Duration = Duration::from_millis(800);
 
-pub(super) async fn leader(
-    State(app): State<Arc<App>>,
-    StreamPath(stream): StreamPath,
-) -> Result<Json<Leader>, Problem> {
+pub(super) async fn leader(app: Arc<App>, stream: StreamName) -> Result<Json<Leader>, Problem> {
     let asked = app.now();
     let known = lock(&app.leaders).entries.get(&stream).cloned();
     let known_for = |limit| {
@@ -56,10 +52,7 @@ pub(super) async fn leader(
     })
 }
 
-pub(super) async fn is_leader(
-    State(app): State<Arc<App>>,
-    StreamPath(stream): StreamPath,
-) -> Result<Json<Grant>, Problem> {
+pub(super) async fn is_leader(app: Arc<App>, stream: StreamName) -> Result<Json<Grant>, Problem> {
     app.held.get(&stream).map(Json).ok_or_else(|| {
         let text = format!("no client of this server leads {stream}");
         Problem::unavailable(Code::NotLeader, text)

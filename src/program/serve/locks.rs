@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use axum::{extract::State, http::StatusCode, response::NoContent};
+use axum::{http::StatusCode, response::NoContent};
 use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     app::App,
     held::{Activity, ClientTerm, Grant},
-    json::{Json, Post, StreamPath},
+    json::{Json, Post},
     problem::{Code, Problem},
     work::{Reports, WorkOutcome},
 };
@@ -141,7 +141,7 @@ impl App {
     }
 }
 
-pub(super) async fn acquire(State(app): State<Arc<App>>, post: Post<Claim>) -> Result<Json<Grant>, Problem> {
+pub(super) async fn acquire(app: Arc<App>, post: Post<Claim>) -> Result<Json<Grant>, Problem> {
     let reports = Reports::of(&post.headers)?;
     // Refuse new locks during a shutdown. The client may begin long work, such as a migration, and the server cannot ask it to stop
     // and waits for it only up to `DRAIN_TIMEOUT`.
@@ -151,15 +151,13 @@ pub(super) async fn acquire(State(app): State<Arc<App>>, post: Post<Claim>) -> R
     app.claim(Operation::Acquire, post, reports).await
 }
 
-pub(super) async fn renew(State(app): State<Arc<App>>, post: Post<Claim>) -> Result<Json<Grant>, Problem> {
+pub(super) async fn renew(app: Arc<App>, post: Post<Claim>) -> Result<Json<Grant>, Problem> {
     app.claim(Operation::Renew, post, Reports::Nothing).await
 }
 
-pub(super) async fn release(
-    State(app): State<Arc<App>>,
-    Post { stream, body, .. }: Post<Release>,
-) -> Result<NoContent, Problem> {
-    let instance = app.instance(&stream, body.instance)?;
+pub(super) async fn release(app: Arc<App>, post: Post<Release>) -> Result<NoContent, Problem> {
+    let (stream, release) = (post.stream, post.body);
+    let instance = app.instance(&stream, release.instance)?;
     app.held.end_work(&stream, instance.as_str());
     app.locks.release(&stream, &instance).await?;
     app.held.end_hold(&stream, instance.as_str());
@@ -168,7 +166,7 @@ pub(super) async fn release(
 
 /// Reports a job's outcome with the release, or with a final renewal if there is a minimum hold. The outcome lets observers show
 /// the expiry of the hold as a release instead of a crash.
-pub(super) async fn end(State(app): State<Arc<App>>, post: Post<End>) -> Result<NoContent, Problem> {
+pub(super) async fn end(app: Arc<App>, post: Post<End>) -> Result<NoContent, Problem> {
     let (stream, end) = (post.stream, post.body);
     let instance = app.instance(&stream, end.instance)?;
     let (outcome, problem) = end.outcome.with(end.message.as_deref())?.into_parts();
@@ -209,10 +207,7 @@ pub(super) async fn end(State(app): State<Arc<App>>, post: Post<End>) -> Result<
     Ok(NoContent)
 }
 
-pub(super) async fn read(
-    State(app): State<Arc<App>>,
-    StreamPath(stream): StreamPath,
-) -> Result<Json<Lock>, Problem> {
+pub(super) async fn read(app: Arc<App>, stream: StreamName) -> Result<Json<Lock>, Problem> {
     let record = app.locks.record(&stream).await?;
     let time = |at| Timestamp::try_from(at).ok();
     Ok(Json(Lock {

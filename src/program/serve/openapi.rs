@@ -20,7 +20,7 @@ use super::{
     session::SessionName,
     work::{Reports, SKIPPED},
 };
-use crate::election::WorkKind;
+use crate::{StreamName, election::WorkKind};
 
 /// A type that a route can return.
 pub(super) trait Answer: IntoResponse {
@@ -110,11 +110,12 @@ impl Api {
     pub(super) fn get<A, F, R>(mut self, path: &str, summary: &str, handler: F) -> Self
     where
         A: Answer,
-        F: Fn(State<Arc<App>>, StreamPath) -> R + Clone + Send + Sync + 'static,
+        F: Fn(Arc<App>, StreamName) -> R + Clone + Send + Sync + 'static,
         R: Future<Output = Result<A, Problem>> + Send + 'static,
     {
         let operation = self.describe::<A>(summary, &[]);
         self.paths.insert(path.to_owned(), json!({"get": operation}));
+        let handler = move |State(app), StreamPath(stream)| handler(app, stream);
         self.router = self.router.route(path, routing::get(handler));
         self
     }
@@ -129,12 +130,13 @@ impl Api {
     where
         B: DeserializeOwned + JsonSchema + Send + 'static,
         A: Answer,
-        F: Fn(State<Arc<App>>, Post<B>) -> R + Clone + Send + Sync + 'static,
+        F: Fn(Arc<App>, Post<B>) -> R + Clone + Send + Sync + 'static,
         R: Future<Output = Result<A, Problem>> + Send + 'static,
     {
         let mut operation = self.describe::<A>(summary, headers);
         operation["requestBody"] = content::<B>(&mut self.types, "", "application/json");
         self.paths.insert(path.to_owned(), json!({"post": operation}));
+        let handler = move |State(app), post| handler(app, post);
         self.router = self.router.route(path, routing::post(handler));
         self
     }

@@ -3,7 +3,6 @@
 use std::{sync::Arc, time::Duration};
 
 use axum::{
-    extract::State,
     http::{HeaderMap, StatusCode},
     response::NoContent,
 };
@@ -214,10 +213,7 @@ impl App {
     }
 }
 
-pub(super) async fn progress(
-    State(app): State<Arc<App>>,
-    post: Post<Progress>,
-) -> Result<NoContent, Problem> {
+pub(super) async fn progress(app: Arc<App>, post: Post<Progress>) -> Result<NoContent, Problem> {
     let (progress, skipped) = (post.body, skipped(&post.headers)?);
     let age = Duration::from_millis(progress.age_ms.unwrap_or(0));
     let at = Moment::from_origin(app.now().since_origin().saturating_sub(age));
@@ -231,7 +227,7 @@ pub(super) async fn progress(
     })
 }
 
-pub(super) async fn outcome(State(app): State<Arc<App>>, post: Post<Report>) -> Result<NoContent, Problem> {
+pub(super) async fn outcome(app: Arc<App>, post: Post<Report>) -> Result<NoContent, Problem> {
     let (stream, report, skipped) = (post.stream, post.body, skipped(&post.headers)?);
     let ending = report.outcome.with(report.message.as_deref())?;
     if ending == Ending::Stopped && lock(&app.sessions).give_up((stream.clone(), report.instance.clone())) {
