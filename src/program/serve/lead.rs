@@ -20,12 +20,12 @@ use tokio_util::sync::CancellationToken;
 use super::{
     app::{App, ClientLock},
     held::{Activity, ClientTerm, Grant, millis},
-    json::{Post, choice},
+    json::Post,
     options::{Lead, Options},
     problem::{Code, Problem},
-    session::{self, SessionName},
+    session,
     shutdown::STEP_TIMEOUT,
-    work::{ClientWork, Reports},
+    work::ClientWork,
 };
 use crate::{
     Leadership, StreamName,
@@ -107,13 +107,8 @@ impl IntoResponse for Lines {
 }
 
 pub(super) async fn lead(app: Arc<App>, post: Post<Lead>) -> Result<Lines, Problem> {
-    let (asked, stream, headers) = (app.now(), post.stream, &post.headers);
-    let (reports, kind) = (
-        Reports::of(headers)?,
-        choice(headers, WorkKind::HEADER, &WorkKind::VALUES)?,
-    );
-    let session = SessionName::of(headers)?;
-    let options = Options::new(&post.body, reports, kind, session.is_some())?;
+    let (asked, stream) = (app.now(), post.stream);
+    let options = Options::new(&post.body, &post.headers)?;
     app.shutdown.admit(options.kind)?;
     let Ok(permit) = Arc::clone(&app.client_permits).try_acquire_owned() else {
         return Err(Problem::unavailable(
@@ -121,8 +116,8 @@ pub(super) async fn lead(app: Arc<App>, post: Post<Lead>) -> Result<Lines, Probl
             "too many clients lead or wait. Try again later",
         ));
     };
-    let session = session
-        .map(|name| session::open(Arc::clone(&app), stream.clone(), name))
+    let session = session::name(&post.headers)?
+        .map(|name| session::open(Arc::clone(&app), (stream.clone(), name.to_owned())))
         .transpose()?;
     let (sender, mut lines) = watch::channel(Line::Waiting { detail: None });
     tokio::spawn(async move {

@@ -17,7 +17,7 @@ use super::{
     json::{Json, Post, StreamPath},
     lead::{Line, Lines},
     problem::Problem,
-    session::SessionName,
+    session,
     work::{Reports, SKIPPED},
 };
 use crate::{StreamName, election::WorkKind};
@@ -71,7 +71,7 @@ impl Header {
                 json!({"type": "string", "enum": WorkKind::VALUES.map(|(value, _)| value)}),
             ),
             Self::Session => (
-                SessionName::HEADER,
+                session::HEADER,
                 "For a plain lock: a new random name, such as a UUID. Then you send no first progress, and can keep the connection.",
                 json!({"type": "string"}),
             ),

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use axum::http::HeaderMap;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::{locks::ttl, problem::Problem, work::Reports};
+use super::{json::choice, locks::ttl, problem::Problem, session, work::Reports};
 use crate::{
     Ttl,
     election::{WorkKind, check_watchdog},
@@ -55,12 +56,10 @@ pub(super) struct Options {
 }
 
 impl Options {
-    pub(super) fn new(
-        lead: &Lead,
-        reports: Reports,
-        kind: Option<WorkKind>,
-        has_session: bool,
-    ) -> Result<Self, Problem> {
+    pub(super) fn new(lead: &Lead, headers: &HeaderMap) -> Result<Self, Problem> {
+        let reports = Reports::of(headers)?;
+        let kind = choice(headers, WorkKind::HEADER, &WorkKind::VALUES)?;
+        let has_session = session::name(headers)?.is_some();
         let watchdog = time("watchdog_ms", lead.watchdog_ms.as_ref(), "have no watchdog")?;
         let min_hold = time("min_hold_ms", lead.min_hold_ms.as_ref(), "have no minimum hold")?;
         let wait = time("wait_ms", lead.wait_ms.as_ref(), "wait without a limit")?;

@@ -22,20 +22,15 @@ use crate::{StreamName, support::mutex::lock};
 /// Whoever knows the name can end the session, so it must be too long to repeat by chance.
 const NAME_LENGTH: std::ops::RangeInclusive<usize> = 16..=64;
 
-pub(super) struct SessionName(String);
+pub(super) const HEADER: &str = "Leasewarden-Session";
 
-impl SessionName {
-    pub(super) const HEADER: &str = "Leasewarden-Session";
-
-    pub(super) fn of(headers: &HeaderMap) -> Result<Option<Self>, Problem> {
-        match headers.get(Self::HEADER).map(|sent| sent.to_str()) {
-            None => Ok(None),
-            Some(Ok(name)) if NAME_LENGTH.contains(&name.len()) => Ok(Some(Self(name.to_owned()))),
-            Some(_) => Err(Problem::bad_request(format!(
-                "the header {} must be a random name of 16 to 64 characters, such as a UUID",
-                Self::HEADER
-            ))),
-        }
+pub(super) fn name(headers: &HeaderMap) -> Result<Option<&str>, Problem> {
+    match headers.get(HEADER).map(|sent| sent.to_str()) {
+        None => Ok(None),
+        Some(Ok(name)) if NAME_LENGTH.contains(&name.len()) => Ok(Some(name)),
+        Some(_) => Err(Problem::bad_request(format!(
+            "the header {HEADER} must be a random name of 16 to 64 characters, such as a UUID"
+        ))),
     }
 }
 
@@ -69,10 +64,9 @@ impl Sessions {
 /// when the guard is dropped.
 pub(super) fn open(
     app: Arc<App>,
-    stream: StreamName,
-    name: SessionName,
+    key: Key,
 ) -> Result<DropGuard<CancellationToken, impl FnOnce(CancellationToken)>, Problem> {
-    let (key, given_up) = ((stream, name.0), CancellationToken::new());
+    let given_up = CancellationToken::new();
     let mut sessions = lock(&app.sessions);
     if sessions.open.contains_key(&key) || sessions.early.contains(&key) {
         // A client may repeat a request whose connection has broken, so this can pass.

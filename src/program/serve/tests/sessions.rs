@@ -4,7 +4,7 @@ use super::*;
 use crate::{
     election::WorkKind,
     lock::Outcome::{Failed, Finished, Stopped},
-    program::serve::session::SessionName,
+    program::serve::session,
     support::mutex::lock,
 };
 
@@ -15,7 +15,7 @@ impl Server {
         let request = Request::post("/v1/streams/orders/lead")
             .header(Reports::HEADER, "outcome")
             .header(WorkKind::HEADER, kind)
-            .header(SessionName::HEADER, name);
+            .header(session::HEADER, name);
         self.send(request, body).await
     }
 
