@@ -4,7 +4,7 @@ use tokio::join;
 
 use crate::{LockService, StreamName, election::Permissions};
 
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Readiness {
     locks: Permissions,
     label: Permissions,

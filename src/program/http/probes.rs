@@ -35,7 +35,7 @@ pub(crate) async fn serve_metrics_and_probes(address: &Address, routes: Router) 
 }
 
 /// `/healthz` and `/readyz`. `state` says what a ready process does, or else why it is not ready.
-pub(crate) fn probes<F>(state: impl Fn() -> F + Clone + Send + Sync + 'static) -> Router
+pub(crate) fn probes<F>(state: impl FnOnce() -> F + Clone + Send + Sync + 'static) -> Router
 where
     F: Future<Output = Result<&'static str, String>> + Send,
 {

@@ -109,11 +109,8 @@ impl Metrics {
         registry.register_collector(Box::new(self.clone()));
         let help = "Requests for the lock that had no usable answer";
         registry.register("lock_request_errors", help, self.errors.clone());
-        let (readiness, metrics) = (Arc::new(readiness), self.clone());
-        let state = move || {
-            let (readiness, metrics) = (Arc::clone(&readiness), metrics.clone());
-            async move { readiness.check(metrics.is_leading()).await.map(|()| "ready") }
-        };
+        let metrics = self.clone();
+        let state = move || async move { readiness.check(metrics.is_leading()).await.map(|()| "ready") };
         http::serve_metrics_and_probes(address, http::metrics(all).merge(http::probes(state))).await
     }
 }

@@ -36,8 +36,14 @@ pub(super) fn routes(app: &Arc<App>, guard: Guard, readiness: Readiness) -> Rout
     registry.register_collector(Box::new(app.held.clone()));
     registry.register_collector(Box::new(StandbysMetric(app.elector.shared.replica.clone())));
     let metrics = metrics(registry);
-    let (shared, readiness) = (Arc::clone(app), Arc::new(readiness));
-    let probes = probes(move || state(Arc::clone(&shared), Arc::clone(&readiness)));
+    let shared = Arc::clone(app);
+    let probes = probes(move || async move {
+        if shared.shutdown.has_begun() {
+            return Err("stopping".to_owned());
+        }
+        // Check the permissions even while a client holds a lock: a Role without `update` still lets each new stream create its Lease.
+        readiness.check(false).await.map(|()| "serving")
+    });
     Routes {
         all: api()
             .router(Arc::clone(app))
@@ -48,14 +54,6 @@ pub(super) fn routes(app: &Arc<App>, guard: Guard, readiness: Readiness) -> Rout
             .method_not_allowed_fallback(|| async { Problem::wrong_method() }),
         metrics_and_probes: metrics.merge(probes),
     }
-}
-
-async fn state(app: Arc<App>, readiness: Arc<Readiness>) -> Result<&'static str, String> {
-    if app.shutdown.has_begun() {
-        return Err("stopping".to_owned());
-    }
-    // Check the permissions even while a client holds a lock: a Role without `update` still lets each new stream create its Lease.
-    readiness.check(false).await.map(|()| "serving")
 }
 
 fn api() -> Api {
