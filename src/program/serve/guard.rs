@@ -11,10 +11,7 @@ use axum::{
     middleware::Next,
     response::{IntoResponse, Response},
 };
-use prometheus_client::{
-    metrics::{counter::Counter, family::Family},
-    registry::Registry,
-};
+use prometheus_client::metrics::{counter::Counter, family::Family};
 use sha2::{Digest, Sha256};
 use tokio::sync::Semaphore;
 
@@ -36,7 +33,7 @@ const UNLIMITED: [&str; 4] = [LEAD, PROGRESS, OUTCOME, IS_LEADER];
 pub(super) struct Guard {
     token_file: Option<PathBuf>,
     permits: Semaphore,
-    replies: Family<[(&'static str, String); 2], Counter>,
+    pub(super) replies: Family<[(&'static str, String); 2], Counter>,
 }
 
 impl Guard {
@@ -50,14 +47,6 @@ impl Guard {
         };
         guard.token()?;
         Ok(guard)
-    }
-
-    pub(super) fn register(&self, registry: &mut Registry) {
-        registry.register(
-            "http_requests",
-            "Requests by path and status code",
-            self.replies.clone(),
-        );
     }
 
     /// Reads the token file for each request, so that the token can be rotated without a restart.
@@ -133,7 +122,7 @@ fn is_browser(headers: &HeaderMap) -> bool {
 
 pub(super) async fn check(State(guard): State<Arc<Guard>>, request: Request, next: Next) -> Response {
     let path = request.extensions().get::<MatchedPath>();
-    let path = path.map_or_else(String::new, |path| path.as_str().to_owned());
+    let path = path.map_or_default(|path| path.as_str().to_owned());
     let reply = match (guard.authorize(&request), guard.permits.try_acquire()) {
         (Err(problem), _) => problem.into_response(),
         (Ok(()), Err(_)) if !UNLIMITED.contains(&path.as_str()) => {

@@ -32,7 +32,8 @@ pub(super) struct Routes {
 
 pub(super) fn routes(app: &Arc<App>, guard: Guard, readiness: Readiness) -> Routes {
     let mut registry = Registry::with_prefix("leasewarden");
-    guard.register(&mut registry);
+    let help = "Requests by path and status code";
+    registry.register("http_requests", help, guard.replies.clone());
     registry.register_collector(Box::new(app.held.clone()));
     registry.register_collector(Box::new(StandbysMetric(app.elector.shared.replica.clone())));
     let metrics = metrics(registry);
