@@ -123,11 +123,8 @@ pub(super) async fn end_all() {
             }
         }
         if tries == 100 {
-            emit(|| {
-                note(
-                    "cannot kill some processes of the command. Waiting until they end. If they run as another user, stop them yourself",
-                );
-            });
+            let text = "cannot kill some processes of the command. Waiting until they end. If they run as another user, stop them yourself";
+            emit(move || note(text));
         }
         sleep(Duration::from_millis(10) * tries.min(100)).await;
     }

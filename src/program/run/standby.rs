@@ -58,7 +58,7 @@ pub(super) async fn stand_by(
             return Err(signal.map_or(UNREACHABLE, Received::exit_code));
         }
     };
-    let stream = args.stream.clone();
+    let stream = &args.stream;
     let limit = match args.wait {
         Some(wait) if !wait.is_zero() && !matches!(error, LockError::ActionRequired(_)) => {
             format!(". --wait {wait:?} has run out. Try again later, or wait longer")

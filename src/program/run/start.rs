@@ -133,6 +133,7 @@ async fn take_turns(
     label: &Label,
     signals: &mut Signals,
 ) -> anyhow::Result<u8> {
+    let stream = &args.stream;
     let mut restarts = 0;
     loop {
         let leadership = match stand_by(args, elector, &label.permissions, signals).await {
@@ -152,12 +153,8 @@ async fn take_turns(
             && (ending == Ending::lost() || stop.has(StopReason::Shutdown) || stop.has(StopReason::Moved))
         {
             // Print this even with `--log off`, so that cron sends mail.
-            let stream = args.stream.clone();
-            emit(move || {
-                note(format!(
-                    "the job {stream} was interrupted, so this run may be unfinished"
-                ));
-            });
+            let text = format!("the job {stream} was interrupted, so this run may be unfinished");
+            emit(move || note(text));
         }
         leadership.end(ending.clone());
         metrics.end(&ending);
@@ -199,14 +196,14 @@ async fn take_turns(
             restarts = 0;
         }
         restarts += 1;
-        let (stream, pause) = (args.stream.clone(), backoff(PAUSE, PAUSE_MAX, restarts));
+        let pause = backoff(PAUSE, PAUSE_MAX, restarts);
         let text = if ending == Ending::Stalled {
             format!("has stalled. Trying to lead {stream} again after standbys have had their turn")
         } else {
             format!("has ended with exit code {code}. Trying to lead {stream} again in {pause:.1?}")
         };
         log!(warn, target: targets::RUN, %stream, "the command {text}");
-        log_wait(&args.stream, format_args!("--restart backs off for {pause:.1?}"));
+        log_wait(stream, format_args!("--restart backs off for {pause:.1?}"));
         select! {
             () = sleep(pause) => {}
             signal = signals.next_end() => return Ok(signal.exit_code()),

@@ -266,12 +266,7 @@ impl<'a> Supervised<'a> {
                 .iter()
                 .map(|process| process.pid.as_raw())
                 .collect();
-            emit(move || {
-                tracing::info!(
-                    target: targets::RUN_SUPERVISOR, ?pids,
-                    "the command has ended. Waiting for the processes that it left behind"
-                );
-            });
+            log!(info, target: targets::RUN_SUPERVISOR, %pids = format!("{pids:?}"), "the command has ended. Waiting for the processes that it left behind");
         }
         true
     }

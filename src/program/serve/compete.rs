@@ -134,18 +134,16 @@ fn acquire_problem(stream: &StreamName, wait: Option<Duration>, error: &LockErro
 
 /// Logs why a client with a limited wait did not get the lock, because the client may skip its job silently.
 fn log_skip(stream: &StreamName, answer: Option<&Result<Leadership, LockError>>) {
-    let (is_held, reason) = match answer {
-        Some(Ok(_)) => return,
-        Some(Err(held @ LockError::Held { .. })) => (true, format!("it is {held}")),
-        Some(Err(error)) => (false, format!("of an error: {error}")),
-        None => (
-            false,
-            "the client or this server has stopped before it got the lock".to_owned(),
-        ),
-    };
-    if is_held {
-        log!(info, target: targets::SERVE, %stream, "a client skips {stream}, because {reason}");
-    } else {
-        log!(warn, target: targets::SERVE, %stream, "a client skips {stream}, because {reason}");
+    match answer {
+        Some(Ok(_)) => {}
+        Some(Err(held @ LockError::Held { .. })) => {
+            log!(info, target: targets::SERVE, %stream, "a client skips {stream}, because it is {held}");
+        }
+        Some(Err(error)) => {
+            log!(warn, target: targets::SERVE, %stream, "a client skips {stream}, because of an error: {error}");
+        }
+        None => {
+            log!(warn, target: targets::SERVE, %stream, "a client skips {stream}, because the client or this server has stopped before it got the lock");
+        }
     }
 }
