@@ -70,7 +70,7 @@ fn list(command: &Command, names: &[&'static str]) -> String {
 #[cfg(all(test, target_os = "linux"))]
 mod tests {
     use super::*;
-    use crate::program::cli::parser::definition;
+    use crate::program::cli::entry::definition;
 
     #[test]
     fn each_subcommand_is_in_one_group() {

@@ -7,7 +7,6 @@
 mod entry;
 mod help;
 mod mistakes;
-mod parser;
 mod reference;
 mod values;
 

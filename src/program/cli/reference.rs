@@ -100,7 +100,7 @@ mod tests {
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/command-line.md");
         let file = std::fs::read_to_string(path).unwrap_or_default();
         assert!(
-            file == super::page(crate::program::cli::parser::definition(false)),
+            file == super::page(crate::program::cli::entry::definition(false)),
             "{path} differs from the help of the program; update it with `make generate`"
         );
     }

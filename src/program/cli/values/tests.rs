@@ -7,7 +7,7 @@ use clap::FromArgMatches;
 use super::*;
 use crate::{
     Ttl,
-    program::cli::parser::{Cli, definition},
+    program::cli::entry::{Cli, definition},
 };
 
 /// Tells a child process of the test which subcommand to parse.
