@@ -26,6 +26,9 @@ use crate::{
     },
 };
 
+const FAILURE: u8 = 1;
+/// The exit code after an error, for the subcommands that exit with 1 for the answer "no".
+const NO_ANSWER: u8 = 2;
 /// The exit code of clap for wrong usage. `run` has its own.
 const USAGE: u8 = 2;
 
@@ -104,7 +107,7 @@ pub fn main() -> ExitCode {
     let program = args.first().and_then(|program| Path::new(program).file_stem());
     let program = program.unwrap_or_default().to_string_lossy().into_owned();
     if program == "kubectl_complete-leasewarden" {
-        return exit_code(completion::for_kubectl(definition(true), args).map(done), 1);
+        return done(completion::for_kubectl(definition(true), args));
     }
     let is_plugin = program == "kubectl-leasewarden";
     let command = values::lenient(definition(is_plugin));
@@ -125,51 +128,45 @@ pub fn main() -> ExitCode {
             return code.into();
         }
     };
-    // These subcommands exit with 1 for the answer "no", so their errors exit with 2.
-    let answers = matches!(
-        cli.command,
-        Command::Who(_) | Command::Wait(_) | Command::Verify(_)
-    );
-    let result = match cli.command {
+    match cli.command {
         #[cfg(target_os = "linux")]
-        Command::Run(args) => Ok(run::run(&args)),
+        Command::Run(args) => run::run(&args),
         #[cfg(target_os = "linux")]
-        Command::Supervise(args) => return exit_code(run::supervisor::run(&args), run::exit::OTHER_FAILURE),
+        Command::Supervise(args) => exit_code(run::supervisor::run(&args), run::exit::OTHER_FAILURE),
         #[cfg(unix)]
-        Command::Serve(args) => serve::run(args).map(done),
-        Command::Status(args) => block_on(status::run(*args)).map(done),
-        Command::Dashboard(args) => dashboard::run(&args, is_plugin).map(done),
-        Command::Who(args) => block_on(who::run(args)).map(answer),
-        Command::Wait(args) => block_on(wait::run(args)).map(answer),
-        Command::History(args) => block_on(history::run(args)).map(done),
-        Command::Verify(args) => block_on(verify::run(args)).map(answer),
-        Command::Transfer(args) => block_on(control::transfer(args)).map(done),
-        Command::Pause(args) => block_on(control::pause(args)).map(done),
-        Command::Resume(args) => block_on(control::resume(args)).map(done),
-        Command::Release(args) => block_on(release::run(args)).map(done),
-        Command::Checkpoint(args) => block_on(checkpoint::run(args)).map(done),
-        Command::Doctor(args) => block_on(doctor::run(*args)).map(answer),
-        Command::Selftest(args) => selftest::run(args).map(done),
-        Command::Operator(args) => operator::run(*args).map(done),
-        Command::Crd(_) => crd::yaml().and_then(|yaml| print(&yaml)),
-        Command::Completion(args) => print(&completion::script(&args, Cli::command())),
-        Command::Version => print(&Cli::command().render_version()),
-        Command::Reference => print(&reference::page(Cli::command())),
-    };
-    exit_code(result, if answers { 2 } else { 1 })
+        Command::Serve(args) => done(serve::run(args)),
+        Command::Status(args) => done(block_on(status::run(*args))),
+        Command::Dashboard(args) => done(dashboard::run(&args, is_plugin)),
+        Command::Who(args) => answer(block_on(who::run(args)), NO_ANSWER),
+        Command::Wait(args) => answer(block_on(wait::run(args)), NO_ANSWER),
+        Command::History(args) => done(block_on(history::run(args))),
+        Command::Verify(args) => answer(block_on(verify::run(args)), NO_ANSWER),
+        Command::Transfer(args) => done(block_on(control::transfer(args))),
+        Command::Pause(args) => done(block_on(control::pause(args))),
+        Command::Resume(args) => done(block_on(control::resume(args))),
+        Command::Release(args) => done(block_on(release::run(args))),
+        Command::Checkpoint(args) => done(block_on(checkpoint::run(args))),
+        Command::Doctor(args) => answer(block_on(doctor::run(*args)), FAILURE),
+        Command::Selftest(args) => done(selftest::run(args)),
+        Command::Operator(args) => done(operator::run(*args)),
+        Command::Crd(_) => done(crd::yaml().and_then(|yaml| print(&yaml))),
+        Command::Completion(args) => done(print(&completion::script(&args, Cli::command()))),
+        Command::Version => done(print(&Cli::command().render_version())),
+        Command::Reference => done(print(&reference::page(Cli::command()))),
+    }
 }
 
-fn print(text: &str) -> anyhow::Result<ExitCode> {
-    io::stdout().write_all(text.as_bytes())?;
-    Ok(ExitCode::SUCCESS)
+fn print(text: &str) -> anyhow::Result<()> {
+    Ok(io::stdout().write_all(text.as_bytes())?)
 }
 
-fn done((): ()) -> ExitCode {
-    ExitCode::SUCCESS
+fn done(result: anyhow::Result<()>) -> ExitCode {
+    exit_code(result.map(|()| ExitCode::SUCCESS), FAILURE)
 }
 
-fn answer(yes: bool) -> ExitCode {
-    if yes { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+fn answer(result: anyhow::Result<bool>, on_error: u8) -> ExitCode {
+    let code = |yes| if yes { ExitCode::SUCCESS } else { ExitCode::FAILURE };
+    exit_code(result.map(code), on_error)
 }
 
 /// Prints the error, if there is one.
