@@ -2,7 +2,10 @@
 
 #![allow(clippy::doc_markdown)] // --help prints these comments
 
-use std::io::{self, IsTerminal};
+use std::{
+    fmt::Display,
+    io::{self, IsTerminal},
+};
 
 use anyhow::{bail, ensure};
 use jiff::Timestamp;
@@ -140,18 +143,13 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
         bail!(database.explain_missing(&args.stream).await?);
     }
     if args.output == Output::Text {
-        let mut lines = vec![
-            ("Stream:", Some(args.stream.to_string())),
-            ("Database:", Some(place.clone())),
-        ];
+        show("Stream:", Some(&args.stream))?;
+        show("Database:", Some(&place))?;
         match &checkpoint {
-            Some(checkpoint) => lines.extend(fields(checkpoint, now)),
-            None => lines.push(("Checkpoint:", Some("none in this database".to_owned()))),
+            Some(checkpoint) => show_checkpoint(checkpoint, now)?,
+            None => show("Checkpoint:", Some("none in this database"))?,
         }
-        lines.extend(letter_fields(&letters, now));
-        for (name, value) in lines {
-            step(&format!("{name:14}{}", value.as_deref().unwrap_or(NONE)))?;
-        }
+        show_letters(&letters, now)?;
     }
     let mut checkpoint = checkpoint.unwrap_or_default();
     if let Some(change) = args.change(&database, &checkpoint).await? {
@@ -185,14 +183,17 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The name and the value of each line.
-type Fields = Vec<(&'static str, Option<String>)>;
+/// Prints a line of the text output.
+fn show(name: &str, value: Option<impl Display>) -> io::Result<()> {
+    let value = value.map_or(NONE.to_owned(), |value| value.to_string());
+    step(&format!("{name:14}{value}"))
+}
 
 fn with_age(time: Timestamp, now: Timestamp) -> String {
     format!("{time:.0} ({} ago)", between(time, now))
 }
 
-fn fields(checkpoint: &Checkpoint, now: Timestamp) -> Fields {
+fn show_checkpoint(checkpoint: &Checkpoint, now: Timestamp) -> io::Result<()> {
     let ago = |time| with_age(time, now);
     let position = checkpoint.position();
     let rebuild = match checkpoint.rebuild_position().and_then(time_of) {
@@ -205,54 +206,47 @@ fn fields(checkpoint: &Checkpoint, now: Timestamp) -> Fields {
         None => "<unknown>",
     };
     let error = checkpoint.last_error();
-    let mut fields = vec![
-        ("Follows:", checkpoint.source()),
-        ("Position:", position.map(ToString::to_string)),
-        ("  Time:", position.and_then(time_of).map(ago)),
-        ("Saved:", checkpoint.saved_at().map(ago)),
-        ("Token:", checkpoint.token().map(ToString::to_string)),
-        ("Rebuild:", checkpoint.has_pending_rebuild().then_some(rebuild)),
-        ("Foreign copy:", Some(foreign.to_owned())),
-        ("Last error:", error.as_ref().map(|error| error.message.into())),
-    ];
+    show("Follows:", checkpoint.source())?;
+    show("Position:", position)?;
+    show("  Time:", position.and_then(time_of).map(ago))?;
+    show("Saved:", checkpoint.saved_at().map(ago))?;
+    show("Token:", checkpoint.token())?;
+    show("Rebuild:", checkpoint.has_pending_rebuild().then_some(rebuild))?;
+    show("Foreign copy:", Some(foreign))?;
+    show("Last error:", error.as_ref().map(|error| error.message))?;
     if let Some(error) = error {
         let blocks = if error.blocks {
             "yes"
         } else {
             "no, the position has moved since"
         };
-        fields.extend([
-            ("  Time:", error.time.map(ago)),
-            ("  Event:", error.event.map(str::to_owned)),
-            ("  Blocks:", Some(blocks.to_owned())),
-        ]);
+        show("  Time:", error.time.map(ago))?;
+        show("  Event:", error.event)?;
+        show("  Blocks:", Some(blocks))?;
     }
-    fields
+    Ok(())
 }
 
-fn letter_fields(letters: &Result<Letters, String>, now: Timestamp) -> Fields {
-    let first = |text| vec![("Dead letters:", Some(text))];
+fn show_letters(letters: &Result<Letters, String>, now: Timestamp) -> io::Result<()> {
     let letters = match letters {
         Ok(letters) if letters.count > 0 => letters,
-        Ok(_) => return first("0 in this database".to_owned()),
-        Err(why) => return first(format!("<unknown>: {why}")),
+        Ok(_) => return show("Dead letters:", Some("0 in this database")),
+        Err(why) => return show("Dead letters:", Some(format!("<unknown>: {why}"))),
     };
-    let mut fields = first(letters.count.to_string());
-    fields.push(("  Oldest:", letters.oldest.map(|time| with_age(time, now))));
-    fields.push(("  List:", Some(format!("in mongosh, run {}", letters.query))));
+    show("Dead letters:", Some(letters.count))?;
+    show("  Oldest:", letters.oldest.map(|time| with_age(time, now)))?;
+    show("  List:", Some(format!("in mongosh, run {}", letters.query)))?;
     if letters.incomplete > 0 {
         let advice = "MongoDB could not send their events, so a replay leaves them. Repair your results, and delete them";
-        fields.push(("  Incomplete:", Some(format!("{}. {advice}", letters.incomplete))));
+        show("  Incomplete:", Some(format!("{}. {advice}", letters.incomplete)))?;
     }
     if letters.can_be_replayed() {
         let advice = "fix the cause. Then make this call in one process, with your MongoDB client and your function handle(event)";
-        fields.extend([
-            ("  Replay:", Some(advice.to_owned())),
-            ("    Rust:", Some(letters.rust.clone())),
-            ("    Python:", Some(letters.python.clone())),
-        ]);
+        show("  Replay:", Some(advice))?;
+        show("    Rust:", Some(&letters.rust))?;
+        show("    Python:", Some(&letters.python))?;
     }
-    fields
+    Ok(())
 }
 
 /// The output of `--output json`. Scripts rely on its shape.
