@@ -3,7 +3,7 @@
 use anyhow::{Context, bail};
 use mongodb::bson::{Bson, Document, doc};
 
-use super::{Checkpoint, time_of};
+use super::stored::{Checkpoint, time_of};
 use crate::program::print::between;
 
 /// A change that is not written yet.

@@ -11,7 +11,12 @@ use anyhow::{bail, ensure};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::{Change, Checkpoint, Checkpoints, Letters, time_of};
+use super::{
+    change::Change,
+    database::Checkpoints,
+    letters::Letters,
+    stored::{Checkpoint, time_of},
+};
 use crate::{
     StreamName,
     program::{

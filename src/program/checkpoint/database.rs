@@ -13,7 +13,7 @@ use mongodb::{
     options::ReturnDocument,
 };
 
-use super::{Change, Checkpoint, Letters};
+use super::{change::Change, letters::Letters, stored::Checkpoint};
 use crate::{
     LockError, StreamName,
     change_stream::{CHECKPOINTS, DEAD_LETTERS, abort_transaction, origin},

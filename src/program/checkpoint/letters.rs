@@ -42,24 +42,19 @@ impl Letters {
 
     pub(super) fn new(database: &str, stream: &StreamName, sums: &Document) -> Self {
         let stream = stream.as_str();
+        // Quote the names as JSON, because a JSON string is also valid in JavaScript and Python.
+        let (quoted_database, quoted_stream) = (json!(database), json!(stream));
         Self {
             count: sums.get_i64("count").unwrap_or_default(),
             incomplete: sums.get_i64("incomplete").unwrap_or_default(),
             oldest: date(sums),
             query: format!(
-                "db.getSiblingDB({}).getCollection({DEAD_LETTERS:?}).find({{stream: {}}}, {{event: 0}})",
-                json!(database),
-                json!(stream)
+                "db.getSiblingDB({quoted_database}).getCollection({DEAD_LETTERS:?}).find({{stream: {quoted_stream}}}, {{event: 0}})"
             ),
             rust: format!(
                 "DeadLetters::new(&client.database({database:?})).replay({stream:?}, handle).await"
             ),
-            // Quote the names as JSON, because a JSON string is also a valid Python string.
-            python: format!(
-                "DeadLetters(client[{}]).replay({}, handle)",
-                json!(database),
-                json!(stream)
-            ),
+            python: format!("DeadLetters(client[{quoted_database}]).replay({quoted_stream}, handle)"),
         }
     }
 

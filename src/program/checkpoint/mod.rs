@@ -11,10 +11,3 @@ mod letters;
 mod stored;
 
 pub(super) use command::{Args, run};
-
-use self::{
-    change::Change,
-    database::Checkpoints,
-    letters::Letters,
-    stored::{Checkpoint, time_of},
-};
