@@ -5,7 +5,7 @@ use std::{
     io::{self, IsTerminal, Write},
 };
 
-use tokio::runtime::Builder;
+use tokio::runtime::{Builder, Runtime};
 use tracing_subscriber::{
     EnvFilter,
     field::RecordFields,
@@ -31,10 +31,7 @@ pub(crate) fn block_on<T>(command: impl Future<Output = anyhow::Result<T>>) -> a
 
 /// Like [`block_on`], but the tasks that it spawns run on threads of their own, one for each processor.
 pub(crate) fn block_on_threads<T>(command: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
-    Builder::new_multi_thread()
-        .enable_all()
-        .build()?
-        .block_on(command)
+    Runtime::new()?.block_on(command)
 }
 
 /// Completes after SIGTERM or SIGINT. From this call on, they no longer end the process.

@@ -243,7 +243,7 @@ impl Supervisor {
 }
 
 fn log_stall(leadership: &Leadership, grace_period: Duration, probe_error: Option<String>) {
-    let probe = probe_error.map_or_else(String::new, |error| format!(". The last probe failed: {error}"));
+    let probe = probe_error.map_or_default(|error| format!(". The last probe failed: {error}"));
     log!(error, target: targets::RUN, %stream = leadership.stream(), "the command shows no progress. It gets SIGTERM, and is killed if it still runs after {grace_period:?}{probe}");
 }
 

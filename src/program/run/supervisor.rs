@@ -213,10 +213,7 @@ fn background_work(left_behind: &[processes::Process]) -> BTreeSet<String> {
 
 impl<'a> Supervised<'a> {
     fn new(pid: Pid, args: &'a Supervise) -> Self {
-        let terminal = Terminal::open(pid);
-        if let Some(terminal) = &terminal {
-            terminal.give();
-        }
+        let terminal = Terminal::open(pid).inspect(Terminal::give);
         Self {
             args,
             pid,
