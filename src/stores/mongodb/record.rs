@@ -24,6 +24,7 @@ pub(super) struct Claim {
     pub(super) instance: InstanceId,
     pub(super) process: String,
     pub(super) ttl: Ttl,
+    pub(super) only_renews: bool,
     pub(super) entry: Option<Entry>,
     pub(super) replaces: Option<FencingToken>,
     /// The grant that the instance gets if the request succeeds, still without its token.
@@ -32,14 +33,14 @@ pub(super) struct Claim {
 
 impl Claim {
     /// Changes the record if this instance may have the lock. The server's clock decides.
-    pub(super) fn change(&self, only_renews: bool) -> Document {
+    pub(super) fn change(&self) -> Document {
         let is_mine = doc! { "$eq": ["$instanceId", { "$literal": self.instance.as_str() }] };
         let is_held = doc! { "$and": [is_mine.clone(), { "$not": [is_over()] }] };
         let is_this_process = doc! { "$eq": ["$leasewarden.process", &self.process] };
         // An expired grant is not extended. Its holder has already stopped, so it must acquire the lock again, and gets a new token.
         let is_valid = doc! { "$gt": ["$leasewarden.validUntil", self.sent()] };
         let continues = doc! { "$and": [is_held.clone(), is_this_process.clone(), is_valid.clone()] };
-        let may_have_it = if only_renews {
+        let may_have_it = if self.only_renews {
             doc! { "$and": [is_held, { "$or": [is_valid, { "$not": [is_this_process.clone()] }] }] }
         } else if let Some(token) = self.replaces {
             // Compare the instance too, because FlowWarden keeps our field when it takes over.

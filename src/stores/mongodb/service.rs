@@ -91,6 +91,7 @@ impl Connection {
             instance: request.instance.clone(),
             process: self.process.clone(),
             ttl: request.ttl,
+            only_renews: request.operation == Operation::Renew,
             entry: Entry::of(request),
             replaces: request.replaces,
             grant: Grant::new(SystemClock.now(), request.ttl, None),
@@ -131,7 +132,7 @@ impl Connection {
         let (connection, claim) = (Arc::clone(self), self.claim(request));
         self.acquisitions.send_modify(|claims| claims.push(claim.clone()));
         detached(async move {
-            let mut sending = pin!(connection.send(permit, &claim, false));
+            let mut sending = pin!(connection.send(permit, &claim));
             let in_time = timeout(LIMIT, &mut sending).await;
             // Only the first write creates a record, and it has ended by now. So a release need not wait for the others.
             connection
@@ -153,7 +154,7 @@ impl Connection {
         let (connection, claim) = (Arc::clone(self), self.claim(request));
         let permit = self.permit().await?;
         detached(async move {
-            let answer = connection.send(permit, &claim, true).await;
+            let answer = connection.send(permit, &claim).await;
             // Many locks may expire soon, and their standbys would then all ask at once.
             if matches!(answer, Err(LockError::Unknown(_))) {
                 connection.admission.start_slowly(None);
@@ -192,15 +193,21 @@ impl Connection {
         .await
     }
 
-    async fn send(
-        self: &Arc<Self>,
-        permit: Permit,
-        claim: &Claim,
-        only_renews: bool,
-    ) -> Result<Grant, LockError> {
-        let (lock, grant) = self.write(&permit, claim, only_renews).await?;
-        let Some(lock) = lock else {
-            return Err(LockError::NotHeld(NotHeld::Released));
+    /// Sends the writes of a claim. Each has its own time limit, because the driver takes a connection anew for each, and may have to wait
+    /// for the server to admit it.
+    async fn send(self: &Arc<Self>, permit: Permit, claim: &Claim) -> Result<Grant, LockError> {
+        let (record, change) = (doc! { "_id": claim.stream.as_str() }, claim.change());
+        let sent = Instant::now();
+        let write = self.call_with(&permit, |store| {
+            update(&store.locks, record, change, !claim.only_renews)
+        });
+        let lock = write.await?;
+        self.admission.count_write(sent.elapsed());
+        let lock = lock.ok_or(LockError::NotHeld(NotHeld::Released))?;
+        let grant = match token(&lock) {
+            _ if !claim.is_granted(&lock) => None,
+            None => self.add_token(&permit, claim).await?,
+            token => Some(Grant { token, ..claim.grant }),
         };
         if let Some(grant) = grant.filter(|grant| SystemClock.now() < grant.valid_until) {
             return Ok(grant);
@@ -211,39 +218,20 @@ impl Connection {
             LockError::NotHeld(NotHeld::Expired)
         } else {
             // A renewal is also refused by a lock that has expired.
-            if !only_renews {
+            if !claim.only_renews {
                 self.see_term(claim.stream.as_str(), &lock);
             }
             held(state(&lock))
         })
     }
 
-    /// Returns the record, and the grant if there is one. Each write has its own time limit, because the driver takes a connection anew
-    /// for each, and may have to wait for the server to admit it.
-    async fn write(
-        self: &Arc<Self>,
-        permit: &Permit,
-        claim: &Claim,
-        only_renews: bool,
-    ) -> Result<(Option<Document>, Option<Grant>), LockError> {
-        let stream = claim.stream.as_str();
-        let (record, change) = (doc! { "_id": stream }, claim.change(only_renews));
-        let sent = Instant::now();
-        let lock = self
-            .call_with(permit, |store| update(&store.locks, record, change, !only_renews))
-            .await?;
-        self.admission.count_write(sent.elapsed());
-        let Some(acquired) = lock.as_ref().filter(|lock| claim.is_granted(lock)) else {
-            return Ok((lock, None));
-        };
-        if let token @ Some(_) = token(acquired) {
-            return Ok((lock, Some(Grant { token, ..claim.grant })));
-        }
+    /// Completes a new leadership. Returns `None` if the record has changed meanwhile.
+    async fn add_token(self: &Arc<Self>, permit: &Permit, claim: &Claim) -> Result<Option<Grant>, LockError> {
         // The token is created only now, so it is higher than those of all earlier holders. It counts only if this instance still has the lock,
         // because the next holder may already have a lower one. That is why an acquisition takes three writes.
         let drawn = self.call_with(permit, |store| async {
-            let drawn = store.next_token(stream).await;
-            if drawn.is_err() && !only_renews && !Holder::of(claim.instance.as_str()).is_pause() {
+            let drawn = store.next_token(claim.stream.as_str()).await;
+            if drawn.is_err() && !claim.only_renews && !Holder::of(claim.instance.as_str()).is_pause() {
                 // Free the lock for others, because this instance cannot lead (it may lack a right). A pause stays: it may have replaced a holder.
                 let _ = store.locks.delete_one(claim.record()).await;
             }
@@ -262,7 +250,7 @@ impl Connection {
         let kept = self
             .call_with(permit, |store| update(&store.locks, claim.record(), keep, false))
             .await?;
-        Ok((lock, kept.as_ref().and_then(token).map(|_| grant)))
+        Ok(kept.as_ref().and_then(token).map(|_| grant))
     }
 }
 
