@@ -177,10 +177,8 @@ async fn mark_awaited(connection: Weak<Connection>, mut asks: mpsc::UnboundedRec
     while asks.recv_many(&mut streams, BATCH.into()).await > 0
         && let Some(connection) = connection.upgrade()
     {
-        let (tokens, mark) = (
-            doc! { "_id": { "$in": std::mem::take(&mut streams) } },
-            doc! { "$set": { "awaited": "$token" } },
-        );
+        let tokens = doc! { "_id": { "$in": std::mem::take(&mut streams) } };
+        let mark = doc! { "$set": { "awaited": "$token" } };
         let write = connection.call(|store| store.tokens.update_many(tokens, vec![mark]));
         let _ = logged(Subject::Stream, "*", "ask for a turn", write).await;
     }

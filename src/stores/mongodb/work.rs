@@ -91,10 +91,8 @@ pub(super) fn keep_released(lock: &Document, report: Option<&WorkReport>) -> Opt
         },
     };
     // Set the token and the time too, because the token's document may have expired during a long leadership.
-    let (token, time) = (
-        doc! { "$ifNull": ["$token", token] },
-        doc! { "$max": ["$time", "$$NOW"] },
-    );
+    let token = doc! { "$ifNull": ["$token", token] };
+    let time = doc! { "$max": ["$time", "$$NOW"] };
     Some(doc! { "$set": { "released": copy, "token": token, "time": time } })
 }
 
