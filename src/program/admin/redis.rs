@@ -19,8 +19,8 @@ use crate::{
     stores::{
         RedisLockService, StoredLock,
         redis::{
+            connection::{Request, Script},
             keys::{lock_key, pattern},
-            script::Script,
             url::{Address, Kind},
             work::WorkField,
         },
@@ -86,11 +86,8 @@ impl Admin for RedisAdmin {
     }
 
     async fn now(&self) -> Result<SystemTime, LockError> {
-        let (seconds, micros): (u32, u32) = self
-            .locks
-            .link
-            .query(&self.locks.prefix, &redis::cmd("TIME"))
-            .await?;
+        let request = Request::Command(&redis::cmd("TIME"));
+        let (seconds, micros): (u32, u32) = self.locks.link.send(&self.locks.prefix, request).await?;
         Ok(SystemTime::UNIX_EPOCH
             + Duration::from_secs(seconds.into())
             + Duration::from_micros(micros.into()))
@@ -212,10 +209,8 @@ impl RedisAdmin {
     }
 
     async fn check_rights(&self) -> Vec<Finding> {
-        let (key, channels) = (
-            format!("{}doctor", self.locks.prefix),
-            pattern(&self.locks.prefix),
-        );
+        let key = format!("{}doctor", self.locks.prefix);
+        let channels = pattern(&self.locks.prefix);
         let lacks = |command: String| {
             let lacks = format!("the user lacks the right +{command}");
             match &*command {

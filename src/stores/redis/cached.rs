@@ -43,18 +43,15 @@ impl<T: Clone + Send + Sync + 'static> Cached<T> {
     }
 
     pub(super) fn has_succeeded(&self) -> bool {
-        lock(&self.0)
-            .as_ref()
-            .is_some_and(|attempt| matches!(attempt.peek(), Some(Ok(_))))
+        lock(&self.0).as_ref().and_then(success).is_some()
     }
 
     /// Forgets a success, so that the next caller starts again.
     pub(super) fn forget_if(&self, is_stale: impl FnOnce(&T) -> bool) {
-        lock(&self.0).take_if(|attempt| {
-            attempt
-                .peek()
-                .and_then(|result| result.as_ref().ok())
-                .is_some_and(is_stale)
-        });
+        lock(&self.0).take_if(|attempt| success(attempt).is_some_and(is_stale));
     }
+}
+
+fn success<T>(attempt: &Attempt<T>) -> Option<&T> {
+    attempt.peek()?.as_ref().ok()
 }

@@ -1,10 +1,29 @@
 //! Sends a request on an open connection. A script is sent as its hash, or in full if the server does not accept the hash.
+//!
+//! We avoid the driver's `Script`, because it needs `SCRIPT LOAD`, which would be one more permission in users' ACLs.
 
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{
+    OnceLock,
+    atomic::{AtomicBool, Ordering::Relaxed},
+};
 
+use data_encoding::HEXLOWER;
 use redis::{Cmd, FromRedisValue, RedisResult, Value, aio::MultiplexedConnection};
+use sha1::{Digest, Sha1};
 
-use super::script::Script;
+pub(crate) struct Script {
+    source: &'static str,
+    hash: OnceLock<String>,
+}
+
+impl Script {
+    pub(crate) const fn new(source: &'static str) -> Self {
+        Self {
+            source,
+            hash: OnceLock::new(),
+        }
+    }
+}
 
 #[derive(Clone, Copy)]
 pub(crate) enum Request<'a> {
@@ -29,12 +48,14 @@ impl Connection {
 
     /// If `asking` is set, sends `ASKING` first, so that a cluster node serves a slot that it is still importing.
     pub(super) async fn send<T: FromRedisValue>(&self, request: Request<'_>, asking: bool) -> RedisResult<T> {
-        let (script, arguments) = match request {
+        let (Script { source, hash }, arguments) = match request {
             Request::Command(command) => return self.query(command, asking).await,
             Request::Script(script, arguments) => (script, arguments),
         };
         if !self.refuses_hashes.load(Relaxed) {
-            match self.query(&script.by_hash(arguments), asking).await {
+            let hash = hash.get_or_init(|| HEXLOWER.encode(&Sha1::digest(source)));
+            let by_hash = redis::cmd("EVALSHA").arg(hash).arg(arguments).take();
+            match self.query(&by_hash, asking).await {
                 // A server forgets its scripts when it restarts, and does not pass them to its replicas.
                 Err(error) if error.code() == Some("NOSCRIPT") => {}
                 // The user lacks the right, or the command was renamed.
@@ -44,7 +65,9 @@ impl Connection {
                 reply => return reply,
             }
         }
-        self.query(&script.in_full(arguments), asking).await
+        // After this command, the server knows the hash too.
+        let in_full = redis::cmd("EVAL").arg(*source).arg(arguments).take();
+        self.query(&in_full, asking).await
     }
 
     async fn query<T: FromRedisValue>(&self, command: &Cmd, asking: bool) -> RedisResult<T> {

@@ -44,20 +44,17 @@ pub(crate) struct Link {
     pub(crate) url: Url,
     /// The connections for locks.
     masters: Pool,
-    /// The connections for discovery. One discovery runs at a time, so that an older result never replaces a newer one.
-    peers: Mutex<Peers>,
+    /// The connections for discovery.
+    peers: Pool,
+    /// When a peer last reported the known epoch, or a newer one. Each discovery holds this mutex, so that an older result never replaces
+    /// a newer one.
+    confirmed: Mutex<Instant>,
     topology: watch::Sender<Topology>,
     /// Whether `topology` was discovered after the last error.
     discovered: Cached<()>,
     /// Broadcasts the keys of locks that may be free now.
     pub(super) freed: broadcast::Sender<String>,
     pub(super) sightings: Arc<Sightings>,
-}
-
-struct Peers {
-    pool: Pool,
-    /// When a peer last reported the known epoch, or a newer one.
-    confirmed: Instant,
 }
 
 impl Link {
@@ -100,10 +97,8 @@ impl Link {
         let link = Arc::new(Self {
             url,
             masters: Pool::new(masters),
-            peers: Mutex::new(Peers {
-                pool: Pool::new(peers),
-                confirmed: Instant::now(),
-            }),
+            peers: Pool::new(peers),
+            confirmed: Mutex::new(Instant::now()),
             topology: watch::Sender::default(),
             discovered: Cached::default(),
             freed,
@@ -113,15 +108,6 @@ impl Link {
             runtime().spawn(follow_sentinels(Arc::downgrade(&link), failover));
         }
         link
-    }
-
-    /// Sends a command to the master of `key`. The command may arrive twice.
-    pub(crate) async fn query<T: FromRedisValue>(
-        self: &Arc<Self>,
-        key: &str,
-        command: &Cmd,
-    ) -> Result<T, LockError> {
-        self.send(key, Request::Command(command)).await
     }
 
     /// Sends a command to one of the [`masters`](Self::masters).
@@ -137,8 +123,8 @@ impl Link {
         self.call(async { Ok(self.topology.borrow().masters()) }).await
     }
 
-    /// Like [`query`](Self::query), for any request.
-    pub(super) async fn send<T: FromRedisValue>(
+    /// Sends a request to the master of `key`. The request may arrive twice.
+    pub(crate) async fn send<T: FromRedisValue>(
         self: &Arc<Self>,
         key: &str,
         request: Request<'_>,
@@ -223,22 +209,18 @@ impl Link {
     /// Updates the topology. An answer with an older epoch is ignored, because it comes from a Sentinel that lags. It is accepted only if
     /// the master fails and nobody has reported the known epoch for [`EPOCH_MEMORY`]: the Sentinels may then have been set up anew.
     async fn discover(self: Arc<Self>, master_works: bool) -> Result<(), LockError> {
-        let mut peers = self.peers.lock().await;
+        let mut confirmed = self.confirmed.lock().await;
         let known = self.topology.borrow().clone();
-        let found = known.discover(&self.url, &peers.pool).await?;
-        if found.epoch < known.epoch && (master_works || peers.confirmed.elapsed() < EPOCH_MEMORY) {
+        let found = known.discover(&self.url, &self.peers).await?;
+        if found.epoch < known.epoch && (master_works || confirmed.elapsed() < EPOCH_MEMORY) {
             return Ok(());
         }
-        peers.confirmed = Instant::now();
-        self.topology.send_if_modified(|known| {
-            let is_news = found != *known;
-            if is_news {
-                let masters = found.masters();
-                self.masters.retain(|server| masters.contains(server));
-                *known = found;
-            }
-            is_news
-        });
+        *confirmed = Instant::now();
+        if found != known {
+            let masters = found.masters();
+            self.topology.send_replace(found);
+            self.masters.retain(|server| masters.contains(server));
+        }
         Ok(())
     }
 

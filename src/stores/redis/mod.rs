@@ -4,13 +4,12 @@
 //! has our own fields, such as the fencing token and the report on the work. One script (`lock.lua`) reads and changes both.
 
 mod cached;
-mod connection;
+pub(crate) mod connection;
 mod error;
 pub(crate) mod keys;
 mod link;
 mod notes;
 mod pool;
-pub(crate) mod script;
 mod service;
 mod topology;
 pub(crate) mod url;

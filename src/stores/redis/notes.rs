@@ -5,8 +5,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 
 use super::{
+    connection::Script,
     error::{FORBIDDEN_KEY, READ_ONLY},
-    script::Script,
     service::RedisLockService,
 };
 use crate::{

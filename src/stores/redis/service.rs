@@ -6,11 +6,10 @@ use redis::{FromRedisValue, ToRedisArgs};
 use tokio::{sync::broadcast, time::timeout};
 
 use super::{
-    connection::Request,
+    connection::{Request, Script},
     error::FORBIDDEN_KEY,
     keys::{own_key, pattern},
     link::Link,
-    script::Script,
     url::{Kind, Url},
     work::WorkField,
 };
@@ -143,10 +142,8 @@ impl RedisLockService {
     pub(crate) async fn own_fields<T: FromRedisValue>(&self, stream: &StreamName) -> Result<T, LockError> {
         let key = self.key(stream);
         let own_key = own_key(&key);
-        let reply = self
-            .link
-            .query(&own_key, redis::cmd("HGETALL").arg(&own_key))
-            .await;
+        let read = redis::cmd("HGETALL").arg(&own_key).take();
+        let reply = self.link.send(&own_key, Request::Command(&read)).await;
         reply.map_err(|error| self.name_keys(&key, error))
     }
 
