@@ -11,7 +11,7 @@ use std::{
 
 use futures_util::future::{BoxFuture, join};
 use http::{
-    HeaderValue, Request, Response, StatusCode,
+    Request, Response, StatusCode,
     header::{AUTHORIZATION, USER_AGENT},
 };
 use http_body_util::BodyExt;
@@ -75,7 +75,7 @@ pub(crate) fn clients<const N: usize>(
     }
     let mut config = config.clone();
     let user = &mut config.auth_info;
-    let current = credentials(user)?;
+    let mut current = credentials(user)?;
     // Connections belong to the runtime in which they are created.
     let _entered = runtime.enter();
     // Hide the credentials from kube, which would read them again, run the plugin, or panic at a line break in the token.
@@ -86,13 +86,18 @@ pub(crate) fn clients<const N: usize>(
         .layer(config.base_uri_layer())
         .option_layer(config.auth_layer().map_err(invalid)?)
         .layer(config.extra_headers_layer().map_err(invalid)?);
-    let namespace = config.default_namespace.clone();
-    let identity = Identity::new(config, current)?;
+    let credentials = current.now.borrow_and_update().clone();
+    let connector = connector(&config, &credentials).map_err(ClusterError)?;
     Ok(std::array::from_fn(|_| {
-        let identity = Arc::new(Mutex::new(identity.clone()));
-        let pool = Arc::new(Mutex::new(Pool::new()));
-        let connections = service.service(service_fn(move |request| send(&identity, &pool, request)));
-        ClientBuilder::new(connections, namespace.clone()).build()
+        let transport = Arc::new(Mutex::new(Transport {
+            config: config.clone(),
+            current: current.clone(),
+            credentials: credentials.clone(),
+            connector: connector.clone(),
+            pool: Pool::new(),
+        }));
+        let connections = service.service(service_fn(move |request| send(Arc::clone(&transport), request)));
+        ClientBuilder::new(connections, &config.default_namespace).build()
     }))
 }
 
@@ -166,27 +171,17 @@ fn is_go_away(error: &HttpError) -> bool {
         .any(|h2| h2.is_go_away() && h2.is_remote() && h2.reason() == Some(h2::Reason::NO_ERROR))
 }
 
-/// The credentials of a client's requests, and the connector that presents their certificate.
-#[derive(Clone)]
-struct Identity {
+/// The connections of one client, the credentials of its requests, and the connector that presents their certificate.
+struct Transport {
     config: Config,
     current: Current,
     credentials: Credentials,
     connector: Connector,
+    pool: Pool<Connection>,
 }
 
-impl Identity {
-    fn new(config: Config, mut current: Current) -> Result<Self, ClusterError> {
-        let credentials = current.now.borrow_and_update().clone();
-        Ok(Self {
-            connector: connector(&config, &credentials)?,
-            config,
-            current,
-            credentials,
-        })
-    }
-
-    fn update(&mut self, pool: &mut Pool<Connection>) {
+impl Transport {
+    fn update_credentials(&mut self) {
         if !self.current.now.has_changed().unwrap_or(false) {
             return;
         }
@@ -196,7 +191,7 @@ impl Identity {
             match connector(&self.config, &new) {
                 Ok(connector) => {
                     self.connector = connector;
-                    pool.clear();
+                    self.pool.clear();
                 }
                 Err(error) => {
                     log!(warn, target: LEASE, %error, "cannot use the new client certificate");
@@ -208,32 +203,31 @@ impl Identity {
 }
 
 fn send(
-    identity: &Mutex<Identity>,
-    pool: &Arc<Mutex<Pool<Connection>>>,
+    transport: Arc<Mutex<Transport>>,
     mut request: Request<Body>,
 ) -> BoxFuture<'static, Result<Response<impl HttpBody<Data = Bytes, Error = BoxError> + use<>>, BoxError>> {
     request.headers_mut().entry(USER_AGENT).or_insert(PRODUCT);
-    let mut identity = lock(identity);
-    identity.update(&mut lock(pool));
-    if let Some(authorization) = &identity.credentials.authorization {
-        request
-            .headers_mut()
-            .insert(AUTHORIZATION, HeaderValue::clone(authorization));
+    let mut locked = lock(&transport);
+    locked.update_credentials();
+    if let Some(authorization) = &locked.credentials.authorization {
+        request.headers_mut().insert(AUTHORIZATION, authorization.clone());
     }
-    let open = |keep_idle| Connection::new(identity.connector.clone(), keep_idle);
-    let pending = lock(pool).choose(&request, open);
-    let (pool, refused) = (Arc::clone(pool), Arc::clone(&identity.current.refused));
+    let Transport { pool, connector, .. } = &mut *locked;
+    let pending = pool.choose(&request, |keep_idle| {
+        Connection::new(connector.clone(), keep_idle)
+    });
     // How long to wait for the next part of a reply.
-    let silence = identity.config.read_timeout.unwrap_or(Duration::MAX);
+    let silence = locked.config.read_timeout.unwrap_or(Duration::MAX);
+    drop(locked);
     Box::pin(async move {
         let reply = timeout(silence, pending.connection.send(request)).await?;
         if reply.as_ref().is_err_and(HttpError::is_connect) {
-            lock(&pool).cannot_connect(&pending);
+            lock(&transport).pool.cannot_connect(&pending);
         }
         let reply = reply?;
-        lock(&pool).replied(&pending, &reply);
+        lock(&transport).pool.replied(&pending, &reply);
         if reply.status() == StatusCode::UNAUTHORIZED {
-            refused.notify_one();
+            lock(&transport).current.refused.notify_one();
         }
         // A watch occupies a stream of its connection until it ends, so the body keeps the reference that the pool counts.
         let connection = pending.connection;

@@ -17,7 +17,6 @@ use tokio::net::TcpStream;
 use tower::{BoxError, ServiceExt, timeout::Timeout, util::BoxCloneSyncService};
 
 use super::{
-    ClusterError,
     buffered::{Buffered, buffered},
     error::causes,
     identity::Credentials,
@@ -32,7 +31,7 @@ type Route = BoxCloneSyncService<Uri, Socket, BoxError>;
 /// The connection to a proxy may have TLS itself.
 type Socket = MaybeHttpsStream<TokioIo<TcpStream>>;
 
-pub(super) fn connector(config: &Config, credentials: &Credentials) -> Result<Connector, ClusterError> {
+pub(super) fn connector(config: &Config, credentials: &Credentials) -> Result<Connector, String> {
     let mut config = config.clone();
     let user = std::mem::take(&mut config.auth_info);
     let is_unverified = config.accept_invalid_certs || config.cluster_url.scheme_str() == Some("http");
@@ -48,20 +47,17 @@ pub(super) fn connector(config: &Config, credentials: &Credentials) -> Result<Co
         } else {
             ""
         };
-        ClusterError(format!("cannot set up TLS for the API server: {}{advice}", causes(&error)))
+        format!("cannot set up TLS for the API server: {}{advice}", causes(&error))
     })?;
     let key = credentials.certified_key(&user, tls.crypto_provider());
-    if let Some(key) =
-        key.map_err(|problem| ClusterError(format!("cannot use the client certificate: {problem}")))?
-    {
+    if let Some(key) = key.map_err(|problem| format!("cannot use the client certificate: {problem}"))? {
         tls.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(key));
     }
     let route = route(&config, tls.clone())?;
     let mut builder = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http();
     if let Some(name) = &config.tls_server_name {
         let resolved = name.clone().try_into();
-        let name = resolved
-            .map_err(|error| ClusterError(format!("cannot use tls-server-name {name:?}: {error}")))?;
+        let name = resolved.map_err(|error| format!("cannot use tls-server-name {name:?}: {error}"))?;
         builder = builder.with_server_name_resolver(FixedServerNameResolver::new(name));
     }
     let https = builder
@@ -96,7 +92,7 @@ pub(crate) fn choose_tls_provider() {
     }
 }
 
-fn route(config: &Config, tls: ClientConfig) -> Result<Route, ClusterError> {
+fn route(config: &Config, tls: ClientConfig) -> Result<Route, String> {
     let tcp = tcp::connector();
     let plain = tcp.clone().map_response(Socket::Http as fn(_) -> _);
     let Some(proxy) = proxy(config)? else {
@@ -120,7 +116,7 @@ fn route(config: &Config, tls: ClientConfig) -> Result<Route, ClusterError> {
 
 /// The proxy for the API server, by the rules of kubectl: `proxy-url` of the kubeconfig is always used. `$HTTPS_PROXY` is not used for
 /// localhost, or for hosts that `$NO_PROXY` lists.
-fn proxy(config: &Config) -> Result<Option<Intercept>, ClusterError> {
+fn proxy(config: &Config) -> Result<Option<Intercept>, String> {
     let server = &config.cluster_url;
     let is_https = server.scheme_str() == Some("https");
     let name = if is_https { "HTTPS_PROXY" } else { "HTTP_PROXY" };
@@ -139,9 +135,9 @@ fn proxy(config: &Config) -> Result<Option<Intercept>, ClusterError> {
     let proxy = Matcher::builder().all(url).build().intercept(server);
     match proxy.filter(|proxy| scheme(proxy) != "socks4" && scheme(proxy) != "socks4a") {
         // Do not quote the URL, because it may contain a password.
-        None => Err(ClusterError(format!(
+        None => Err(format!(
             "cannot use {from}: it must begin with http://, https:// or socks5://"
-        ))),
+        )),
         proxy => Ok(proxy),
     }
 }
