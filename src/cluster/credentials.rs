@@ -86,18 +86,9 @@ fn key(user: &AuthInfo) -> String {
 }
 
 enum Source {
-    Files(Files),
+    Files(Arc<AuthInfo>),
     Plugin(Box<ExecConfig>),
     Oidc(Oidc),
-}
-
-#[derive(Clone)]
-struct Files {
-    token: Option<String>,
-    /// The token in the kubeconfig itself. A token file takes precedence.
-    fixed_token: Option<String>,
-    /// A client certificate and its key.
-    certificate: Option<(String, String)>,
 }
 
 impl Source {
@@ -116,34 +107,28 @@ impl Source {
         if let Some(provider) = user.auth_provider.as_ref().filter(|_| user.token_file.is_none()) {
             return Ok(Some(Self::Oidc(Oidc::new(provider.config.clone()))));
         }
-        let certificate = user.client_certificate.clone().zip(user.client_key.clone());
-        let has_data = user.client_certificate_data.is_some();
-        let certificate = certificate.filter(|_| !has_data && user.client_key_data.is_none());
-        if user.token_file.is_some() || certificate.is_some() {
-            return Ok(Some(Self::Files(Files {
-                token: user.token_file.clone(),
-                fixed_token: user.token.as_ref().map(|token| token.expose_secret().to_owned()),
-                certificate,
-            })));
+        if user.token_file.is_some() || certificate_files(user).is_some() {
+            return Ok(Some(Self::Files(Arc::new(user.clone()))));
         }
-        let has_others = user.token.is_some() || user.username.is_some() || has_data;
+        let has_others =
+            user.token.is_some() || user.username.is_some() || user.client_certificate_data.is_some();
         let plugin = user.exec.clone().filter(|_| !has_others);
         Ok(plugin.map(|plugin| Self::Plugin(Box::new(plugin))))
     }
 
     /// Gets the credentials, and how long to wait before getting them again.
-    async fn get(&mut self) -> Result<(Credentials, Option<Duration>), String> {
+    async fn get(&mut self) -> Result<(Credentials, Duration), String> {
         match self {
             Self::Plugin(plugin) => {
                 let (credentials, valid) = plugin::run(plugin).await?;
-                Ok((credentials, valid.map(replace_after)))
+                Ok((credentials, valid.map_or(Duration::MAX, replace_after)))
             }
             Self::Oidc(oidc) => oidc.credentials().await,
-            Self::Files(files) => {
-                let files = files.clone();
-                let read = spawn_blocking(move || read_files(files));
+            Self::Files(user) => {
+                let user = Arc::clone(user);
+                let read = spawn_blocking(move || read_files(&user));
                 let credentials = read.await.map_err(|error| error.to_string())??;
-                Ok((credentials, Some(READ_AGAIN)))
+                Ok((credentials, READ_AGAIN))
             }
         }
     }
@@ -175,7 +160,7 @@ async fn follow(mut source: Source) -> Result<Current, String> {
 /// Replaces credentials until their last client is gone.
 async fn replace(
     mut source: Source,
-    mut again: Option<Duration>,
+    mut again: Duration,
     sender: watch::Sender<Credentials>,
     refused: Arc<Notify>,
 ) {
@@ -183,8 +168,7 @@ async fn replace(
     loop {
         let due = async {
             sleep(PAUSE).await;
-            let left = again.unwrap_or(Duration::MAX).saturating_sub(PAUSE);
-            let _ = timeout(left, refused.notified()).await;
+            let _ = timeout(again.saturating_sub(PAUSE), refused.notified()).await;
         };
         // The task ends only between refreshes. If it were cancelled during one, a rotated OIDC token would be lost.
         tokio::select! {
@@ -195,14 +179,10 @@ async fn replace(
         match source.get().await {
             Ok((new, next)) => {
                 again = next;
-                sender.send_if_modified(|now| {
-                    let is_new = *now != new;
-                    *now = new;
-                    is_new
-                });
+                sender.send_replace(new);
             }
             Err(problem) => {
-                again = Some(PAUSE);
+                again = PAUSE;
                 if logged.is_due(problem.clone(), LOG_AGAIN) {
                     log!(warn, target: LEASE, error = problem, "could not replace the credentials for the API server. The old ones are used until they expire");
                 }
@@ -211,7 +191,13 @@ async fn replace(
     }
 }
 
-fn read_files(files: Files) -> Result<Credentials, String> {
+/// The files of a client certificate and its key, unless the kubeconfig itself has one of them.
+fn certificate_files(user: &AuthInfo) -> Option<(&str, &str)> {
+    let files = (user.client_certificate.as_deref()?, user.client_key.as_deref()?);
+    (user.client_certificate_data.is_none() && user.client_key_data.is_none()).then_some(files)
+}
+
+fn read_files(user: &AuthInfo) -> Result<Credentials, String> {
     let read = |file: &str| match std::fs::read_to_string(file) {
         Ok(text) if text.trim().is_empty() => Err(format!(
             "the file {file} should have credentials, but is empty. Write them into it, or name another file in the kubeconfig"
@@ -219,12 +205,14 @@ fn read_files(files: Files) -> Result<Credentials, String> {
         Ok(text) => Ok(text),
         Err(error) => Err(format!("cannot read the credentials in {file}: {error}")),
     };
-    let token = files.token.as_deref().map(read).transpose()?;
-    let certificate = match &files.certificate {
+    let token = user.token_file.as_deref().map(read).transpose()?;
+    let certificate = match certificate_files(user) {
         Some((certificate, key)) => Some((read(certificate)?, read(key)?)),
         None => None,
     };
-    Credentials::new(token.or(files.fixed_token).as_deref(), certificate)
+    // A token file takes precedence over the token in the kubeconfig itself.
+    let fixed_token = user.token.as_ref().map(ExposeSecret::expose_secret);
+    Credentials::new(token.as_deref().or(fixed_token), certificate)
 }
 
 #[cfg(test)]

@@ -15,7 +15,7 @@ use secrecy::ExposeSecret;
 pub(super) const PRODUCT: HeaderValue =
     HeaderValue::from_static(concat!("leasewarden/", env!("CARGO_PKG_VERSION")));
 
-#[derive(Clone, Default, PartialEq)]
+#[derive(Clone, Default)]
 pub(super) struct Credentials {
     pub(super) authorization: Option<HeaderValue>,
     /// A certificate and its key, in PEM.

@@ -63,7 +63,7 @@ impl Oidc {
     }
 
     /// Returns the ID token, and how long to use it.
-    pub(super) async fn credentials(&mut self) -> Result<(Credentials, Option<Duration>), String> {
+    pub(super) async fn credentials(&mut self) -> Result<(Credentials, Duration), String> {
         if self.get("refresh-token").is_some() && self.refresh_in().is_none() {
             self.refresh().await.map_err(|error| {
                 format!(
@@ -75,10 +75,8 @@ impl Oidc {
         let token = self
             .get("id-token")
             .ok_or("the kubeconfig has no OIDC id-token. Log in again")?;
-        Ok((
-            Credentials::new(Some(token), None)?,
-            Some(self.refresh_in().unwrap_or_default()),
-        ))
+        let credentials = Credentials::new(Some(token), None)?;
+        Ok((credentials, self.refresh_in().unwrap_or_default()))
     }
 
     fn get(&self, setting: &str) -> Option<&str> {

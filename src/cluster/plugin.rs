@@ -10,6 +10,7 @@ use std::{
     time::Duration,
 };
 
+use jiff::Timestamp;
 use kube::config::{ExecConfig, ExecInteractiveMode};
 use serde::Deserialize;
 use serde_json::json;
@@ -53,16 +54,14 @@ pub(super) async fn run(plugin: &ExecConfig) -> Result<(Credentials, Option<Dura
         "kind": "ExecCredential",
         "spec": {"interactive": interactive, "cluster": plugin.cluster},
     });
-    let environment = plugin.env.iter().flatten();
     let mut command = Command::new(name);
+    for variable in plugin.env.iter().flatten() {
+        if let Some(name) = variable.get("name") {
+            command.env(name, variable.get("value").map_or("", String::as_str));
+        }
+    }
     command
         .args(plugin.args.iter().flatten())
-        .envs(environment.filter_map(|variable| {
-            Some((
-                variable.get("name")?,
-                variable.get("value").map_or("", String::as_str),
-            ))
-        }))
         .env("KUBERNETES_EXEC_INFO", input.to_string())
         .stdin(if interactive {
             Stdio::inherit()
@@ -101,24 +100,20 @@ pub(super) async fn run(plugin: &ExecConfig) -> Result<(Credentials, Option<Dura
         status.client_key_data,
     ]
     .map(|text| text.filter(|text| !text.is_empty()));
-    // Some plugins write the end of the year 9999 for "never", and jiff's times end a day earlier.
-    let expires = status
-        .expiration_timestamp
-        .filter(|time| !time.starts_with("9999-"));
-    let expires = expires
-        .map(|time| time.parse::<jiff::Timestamp>())
-        .transpose()
-        .map_err(|_| {
+    let expires: Option<Timestamp> = match status.expiration_timestamp {
+        // Some plugins write the end of the year 9999 for "never", and jiff's times end a day earlier.
+        Some(time) if !time.starts_with("9999-") => Some(time.parse().map_err(|_| {
             problem("printed an expirationTimestamp that is not a time such as 2030-01-31T12:00:00Z")
-        })?
-        .filter(|time| time.as_second() >= 0);
+        })?),
+        _ => None,
+    };
     let certificate = certificate.zip(key);
     if token.is_none() && certificate.is_none() {
         return Err(problem("returned neither a token nor a certificate with its key"));
     }
     let credentials = Credentials::new(token.as_deref(), certificate)?;
-    let valid = expires.map(|expires| {
-        let valid = expires.duration_since(jiff::Timestamp::now());
+    let valid = expires.filter(|time| time.as_second() >= 0).map(|expires| {
+        let valid = expires.duration_since(Timestamp::now());
         // If the credentials have expired, `valid` is negative, and becomes zero.
         Duration::try_from(valid).unwrap_or_default()
     });
