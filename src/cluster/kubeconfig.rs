@@ -67,53 +67,49 @@ pub(super) fn is_in_a_pod() -> bool {
 pub(crate) async fn find(file: Option<PathBuf>, context: Option<String>) -> Result<Config, ClusterError> {
     let listed = env::var_os("KUBECONFIG").filter(|listed| !listed.is_empty());
     let (files, from) = files(file, listed.as_deref());
-    let kubeconfig = read_all(&files).map_err(|problem| unusable(&from, &problem))?;
-    let config = match context.or_else(|| kubeconfig.current_context.clone()) {
-        Some(context) => {
-            has_context(&kubeconfig, &context, &from)?;
-            let options = KubeConfigOptions {
-                context: Some(context),
-                ..KubeConfigOptions::default()
-            };
-            let config = Config::from_custom_kubeconfig(kubeconfig, &options).await;
-            let config = config.map_err(|error| unusable(&from, &causes(&error)))?;
-            if config.accept_invalid_certs && config.root_cert.is_some() {
-                // Refuse this combination, because kube would ignore the CA.
-                return Err(unusable(
-                    &from,
-                    "it has both a certificate-authority and insecure-skip-tls-verify. Remove one of them",
-                ));
-            }
-            config
-        }
-        None if is_in_a_pod() && listed.is_none() && files.is_empty() => {
-            Config::incluster().map_err(|error| {
+    let unusable =
+        |problem: &str| ClusterError(format!("cannot connect to a cluster with {from}: {problem}"));
+    let kubeconfig = read_all(&files).map_err(|problem| unusable(&problem))?;
+    let Some(context) = context.or_else(|| kubeconfig.current_context.clone()) else {
+        if is_in_a_pod() && listed.is_none() && files.is_empty() {
+            return Config::incluster().map_err(|error| {
                 ClusterError(format!(
                     "cannot use the Pod's service account: {}. Does the Pod set automountServiceAccountToken: false?",
                     causes(&error)
                 ))
-            })?
+            });
         }
-        // The file may be meant for another cluster, where other replicas have their locks.
-        None if is_in_a_pod() => {
-            return Err(ClusterError(format!(
+        return Err(ClusterError(if is_in_a_pod() {
+            // The file may be meant for another cluster, where other replicas have their locks.
+            format!(
                 "{from} is missing, is empty or has no current context. Correct it. To use the cluster of this Pod, name no kubeconfig, \
                  and have no ~/.kube/config"
-            )));
-        }
-        None if kubeconfig.contexts.is_empty() => {
-            return Err(ClusterError(format!(
+            )
+        } else if kubeconfig.contexts.is_empty() {
+            format!(
                 "found no cluster: {from} does not exist or is empty, and this program does not run in a Pod. Set KUBECONFIG \
                  to a file with which `kubectl get pods` works"
-            )));
-        }
-        None => {
-            return Err(ClusterError(format!(
-                "{from} has no current context. Choose one with `kubectl config use-context`. It has: {}",
-                names(&kubeconfig)
-            )));
-        }
+            )
+        } else {
+            let names = names(&kubeconfig);
+            format!(
+                "{from} has no current context. Choose one with `kubectl config use-context`. It has: {names}"
+            )
+        }));
     };
+    has_context(&kubeconfig, &context, &from)?;
+    let options = KubeConfigOptions {
+        context: Some(context),
+        ..KubeConfigOptions::default()
+    };
+    let config = Config::from_custom_kubeconfig(kubeconfig, &options).await;
+    let config = config.map_err(|error| unusable(&causes(&error)))?;
+    if config.accept_invalid_certs && config.root_cert.is_some() {
+        // Refuse this combination, because kube would ignore the CA.
+        return Err(unusable(
+            "it has both a certificate-authority and insecure-skip-tls-verify. Remove one of them",
+        ));
+    }
     Ok(config)
 }
 
@@ -202,51 +198,40 @@ fn normalize(value: &mut Value) {
 /// Resolves paths against the kubeconfig's folder, and adds the fields that kube and the OIDC refresh need.
 fn tidy(document: &mut Value, file: &Path) {
     let folder = file.parent().unwrap_or(Path::new(""));
-    let absolute = |path: &mut Value| {
-        if let Value::String(path) = path {
+    let resolve = |path: Option<&mut Value>| {
+        if let Some(Value::String(path)) = path {
             *path = folder.join(&path).display().to_string();
         }
     };
-    for (list, kind, paths) in [
-        ("clusters", "cluster", &["certificate-authority"][..]),
-        ("contexts", "context", &[]),
-        (
-            "users",
-            "user",
-            &["client-certificate", "client-key", "tokenFile"],
-        ),
-    ] {
-        let entries = document.get_mut(list).and_then(Value::as_array_mut);
-        for entry in entries.into_iter().flatten() {
-            let name = entry["name"].clone();
-            let Some(entry) = entry.get_mut(kind).and_then(Value::as_object_mut) else {
-                continue;
-            };
-            if let Some(Value::Object(settings)) = entry
-                .get_mut("auth-provider")
-                .and_then(|provider| provider.get_mut("config"))
-            {
-                settings.insert(oidc::USER.to_owned(), name);
-                settings.insert(oidc::KUBECONFIG.to_owned(), file.to_string_lossy().into());
-            }
-            for path in paths {
-                entry.get_mut(*path).map(absolute);
-            }
-            if kind == "context" {
-                // kube rejects the whole file if any context lacks `cluster`, even an unused one.
-                entry.entry("cluster").or_insert_with(|| "".into());
-            }
-            let command = entry.get_mut("exec").and_then(|exec| exec.get_mut("command"));
-            // A name without a folder is looked up in $PATH.
-            command
-                .filter(|command| {
-                    command
-                        .as_str()
-                        .is_some_and(|c| c.contains(std::path::MAIN_SEPARATOR))
-                })
-                .map(absolute);
+    for cluster in entries(document, "clusters") {
+        resolve(cluster.pointer_mut("/cluster/certificate-authority"));
+    }
+    for context in entries(document, "contexts") {
+        if let Some(Value::Object(context)) = context.get_mut("context") {
+            // kube rejects the whole file if any context lacks `cluster`, even an unused one.
+            context.entry("cluster").or_insert_with(|| "".into());
         }
     }
+    for user in entries(document, "users") {
+        let name = user["name"].clone();
+        if let Some(Value::Object(settings)) = user.pointer_mut("/user/auth-provider/config") {
+            settings.insert(oidc::USER.to_owned(), name);
+            settings.insert(oidc::KUBECONFIG.to_owned(), file.to_string_lossy().into());
+        }
+        for path in ["/user/client-certificate", "/user/client-key", "/user/tokenFile"] {
+            resolve(user.pointer_mut(path));
+        }
+        // A name without a folder is looked up in $PATH.
+        let command = user["user"]["exec"]["command"].as_str();
+        if command.is_some_and(|command| command.contains(std::path::MAIN_SEPARATOR)) {
+            resolve(user.pointer_mut("/user/exec/command"));
+        }
+    }
+}
+
+fn entries<'a>(document: &'a mut Value, list: &str) -> &'a mut [Value] {
+    let entries = document.get_mut(list).and_then(Value::as_array_mut);
+    entries.map_or_default(Vec::as_mut_slice)
 }
 
 /// Checks that the context and its cluster exist. Otherwise kube would only say that they cannot be loaded.
@@ -270,8 +255,4 @@ fn has_context(kubeconfig: &Kubeconfig, wanted: &str, from: &str) -> Result<(), 
 fn names(kubeconfig: &Kubeconfig) -> String {
     let names: Vec<_> = kubeconfig.contexts.iter().map(|c| c.name.as_str()).collect();
     names.join(", ")
-}
-
-fn unusable(from: &str, problem: &str) -> ClusterError {
-    ClusterError(format!("cannot connect to a cluster with {from}: {problem}"))
 }
