@@ -56,10 +56,9 @@ pub(crate) trait Backend: LockService {
     /// The notes that are no older than `max_age`. This changes nothing in the store.
     async fn read_notes(&self, max_age: Duration) -> Result<Vec<StoredNote>, LockError>;
 
-    /// For each unexpired note that contains `marker`, returns the text from the marker on. A replica uses this to find out whether it
+    /// For each unexpired note that contains the marker, returns the text from the marker on. A replica uses this to find out whether it
     /// needs to read the whole notes. Returns `None` if reading the whole notes needs no request to a server.
-    async fn read_note_ends(&self, marker: &str) -> Result<Option<Vec<String>>, LockError> {
-        let _ = marker;
+    async fn read_note_ends(&self, _marker: &str) -> Result<Option<Vec<String>>, LockError> {
         Ok(None)
     }
 
@@ -75,8 +74,7 @@ pub(crate) trait Backend: LockService {
 
     /// The newest token at which a standby has seen that another process took the lock again, instead of leaving it free. Only stores
     /// with a [`release_delay`](Self::release_delay) record it.
-    async fn awaited_token(&self, stream: &StreamName) -> Result<Option<FencingToken>, LockError> {
-        let _ = stream;
+    async fn awaited_token(&self, _stream: &StreamName) -> Result<Option<FencingToken>, LockError> {
         Ok(None)
     }
 
@@ -93,17 +91,14 @@ pub(crate) trait Backend: LockService {
         watch::channel(None).1
     }
 
-    /// Whether `instance` should try to acquire the lock. Also true if the store fails, so that the attempt shows the caller the error.
-    async fn looks_free(&self, stream: &StreamName, instance: &InstanceId) -> bool {
-        let _ = instance;
+    /// Whether the instance should try to acquire the lock. Also true if the store fails, so that the attempt shows the caller the error.
+    async fn looks_free(&self, stream: &StreamName, _instance: &InstanceId) -> bool {
         !matches!(self.lock_state(stream).await, Ok(Some(_)))
     }
 
-    /// Calls `tell` with the lock's holder, now and after each change that the standbys' watch reports. It never completes, unless the
+    /// Calls the function with the lock's holder, now and after each change that the standbys' watch reports. It never completes, unless the
     /// store has no such watch: then it returns at once.
-    async fn watch_holder(&self, stream: &StreamName, tell: &(dyn for<'a> Fn(Option<&'a str>) + Sync)) {
-        let _ = (stream, tell);
-    }
+    async fn watch_holder(&self, _stream: &StreamName, _tell: &(dyn for<'a> Fn(Option<&'a str>) + Sync)) {}
 
     /// Whether the store has a trace of the stream's lock.
     async fn has_stream(&self, stream: &StreamName) -> Result<bool, LockError> {
@@ -117,8 +112,7 @@ pub(crate) trait Backend: LockService {
 
     /// Fails with [`LockError::ActionRequired`] if the store says that this process may not lead the stream, and with
     /// [`LockError::Unknown`] if it is worth asking again. Without a stream, it asks whether the process may lead any.
-    async fn check_permissions(&self, stream: Option<&StreamName>) -> Result<(), LockError> {
-        let _ = stream;
+    async fn check_permissions(&self, _stream: Option<&StreamName>) -> Result<(), LockError> {
         Ok(())
     }
 
