@@ -1,7 +1,7 @@
 //! Leases that lock no stream of a user, but belong to this program.
 
 use k8s_openapi::api::coordination::v1::Lease;
-use kube::{Api, Client, api::PostParams};
+use kube::{Api, Client, ResourceExt, api::PostParams};
 
 use crate::lease::protocol::wire::LABELS;
 
@@ -12,12 +12,9 @@ pub(crate) const HIDDEN: (&str, &str) = ("leasewarden.dev/discovery", "disabled"
 pub(crate) async fn create_hidden(client: Client, namespace: &str, name: &str) {
     let mut lease = Lease::default();
     lease.metadata.name = Some(name.to_owned());
-    let labels = LABELS.into_iter().chain([HIDDEN]);
-    lease.metadata.labels = Some(
-        labels
-            .map(|(key, value)| (key.to_owned(), value.to_owned()))
-            .collect(),
-    );
+    for (key, value) in LABELS.into_iter().chain([HIDDEN]) {
+        lease.labels_mut().insert(key.to_owned(), value.to_owned());
+    }
     let _ = Api::<Lease>::namespaced(client, namespace)
         .create(&PostParams::default(), &lease)
         .await;
