@@ -167,12 +167,13 @@ impl Checkpoint {
 
     /// At a stop, moves the saved position past the events that the pipeline has filtered out. If the stream is one of several parts, the
     /// others have handled those events, and a stream that continues all parts would repeat them. If this fails, no event is lost.
-    pub(super) async fn pass_filtered_events(&mut self, source: &Source) {
+    pub(super) async fn pass_filtered_events(&mut self, mut source: Source) {
         let Some(saved) = self.position().filter(|_| !source.pipeline.is_empty()) else {
             return;
         };
+        source.deadline = LAST_SEARCH_LIMIT;
         let pass = async {
-            self.unsaved = source.end_if_quiet(&saved, LAST_SEARCH_LIMIT).await?;
+            self.unsaved = source.end_if_quiet(&saved).await?;
             self.save().await
         };
         if let Err(error) = within(LAST_SEARCH_LIMIT, pass).await {

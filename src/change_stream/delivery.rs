@@ -41,7 +41,7 @@ const LARGEST_BATCH: usize = 1000;
 const SKIPS_AS_PROBLEM: u32 = 10;
 
 pub(super) struct Delivery<'a, T, H> {
-    settings: &'a Settings,
+    settings: Settings,
     leadership: &'a Leadership,
     handler: H,
     documents: PhantomData<fn() -> T>,
@@ -71,12 +71,12 @@ impl From<FollowError> for End {
 
 impl<'a, T: DeserializeOwned + 'static, H: Handler<T, Error = HandlerError>> Delivery<'a, T, H> {
     pub(super) async fn run(
-        settings: &'a Settings,
+        settings: &Settings,
         leadership: &'a Leadership,
         handler: H,
     ) -> Result<(), FollowError> {
         let mut this = Self {
-            settings,
+            settings: settings.clone(),
             leadership,
             handler,
             documents: PhantomData,
@@ -115,7 +115,7 @@ impl<'a, T: DeserializeOwned + 'static, H: Handler<T, Error = HandlerError>> Del
     async fn claim_and_follow(&mut self) -> Result<bool, FollowError> {
         let (leadership, stream) = (self.leadership, self.leadership.stream());
         let (mut checkpoint, stored) =
-            Checkpoint::claim(self.settings, leadership, self.last_saved.as_ref()).await?;
+            Checkpoint::claim(&self.settings, leadership, self.last_saved.as_ref()).await?;
         // Claim even at a stop, because that restores a deleted checkpoint.
         if leadership.is_stop_requested() && leadership.is_valid() {
             return Ok(false);
@@ -162,18 +162,18 @@ impl<'a, T: DeserializeOwned + 'static, H: Handler<T, Error = HandlerError>> Del
     }
 
     async fn follow(&mut self, checkpoint: &mut Checkpoint, stored: &Document) -> Result<(), End> {
-        let (settings, leadership) = (self.settings, self.leadership);
-        let deadline = self.streak.deadline();
+        self.settings.source.deadline = self.streak.deadline();
+        let (settings, leadership) = (&self.settings, self.leadership);
         if self.is_source_missing.is_none() {
-            self.is_source_missing = Some(log_source(&settings.source, leadership.stream(), deadline).await?);
+            self.is_source_missing = Some(log_source(&settings.source, leadership.stream()).await?);
         }
-        let Some(position) = start(settings, leadership, checkpoint, stored, deadline).await? else {
+        let Some(position) = start(settings, leadership, checkpoint, stored).await? else {
             return Ok(());
         };
-        let mut reader = Reader::new(&settings.source, leadership, position, deadline);
+        let mut reader = Reader::new(settings.source.clone(), leadership, position);
         let size = if H::TAKES_BATCHES { LARGEST_BATCH } else { 1 };
         while !leadership.is_stop_requested() {
-            reader.set_deadline(self.streak.deadline());
+            reader.source.deadline = self.streak.deadline();
             let events = tokio::select! {
                 biased;
                 events = reader.read() => events?,
@@ -199,7 +199,7 @@ impl<'a, T: DeserializeOwned + 'static, H: Handler<T, Error = HandlerError>> Del
         }
         checkpoint.save().await?;
         if self.is_source_missing == Some(false) {
-            checkpoint.pass_filtered_events(&settings.source).await;
+            checkpoint.pass_filtered_events(reader.source).await;
         }
         Ok(())
     }
@@ -207,7 +207,8 @@ impl<'a, T: DeserializeOwned + 'static, H: Handler<T, Error = HandlerError>> Del
     /// Whether a quiet stream should keep its position, so that a corrected name still gets the events since then.
     async fn may_be_misspelt(&mut self, checkpoint: &Checkpoint) -> Result<bool, FollowError> {
         if self.is_source_missing == Some(true) {
-            self.is_source_missing = Some(self.settings.source.is_missing(self.streak.deadline()).await?);
+            self.settings.source.deadline = self.streak.deadline();
+            self.is_source_missing = Some(self.settings.source.is_missing().await?);
         }
         let is_recent = |saved: Position| age(&saved) < MISSING_SAVE_INTERVAL;
         Ok(self.is_source_missing == Some(true) && checkpoint.position().is_some_and(is_recent))

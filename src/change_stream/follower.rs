@@ -14,7 +14,7 @@ use super::{
     error::{FollowError, HandlerError},
     failure::{Decision, Failure},
     handler::{Batches, BatchesInTransaction, Each, EachInTransaction, Hook},
-    source::Source,
+    source::{READ_DEADLINE, Source},
 };
 use crate::Leadership;
 
@@ -84,6 +84,7 @@ impl<T: DeserializeOwned + Send + Sync + 'static> Follower<T> {
                 collection,
                 pipeline: Vec::new(),
                 options: ChangeStreamOptions::default(),
+                deadline: READ_DEADLINE,
             },
             on_failure: None,
             rebuild: None,

@@ -44,10 +44,9 @@ struct Standstill {
 }
 
 pub(super) struct Reader<'a> {
-    source: &'a Source,
+    pub(super) source: Source,
     /// Each step of a search is reported as progress. If the watchdog ended the search, the next leader would have to start it again.
     leadership: &'a Leadership,
-    deadline: Duration,
     /// All events up to here have been returned.
     position: Position,
     /// The position at which the last cursor was opened.
@@ -62,16 +61,10 @@ pub(super) struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    pub(super) fn new(
-        source: &'a Source,
-        leadership: &'a Leadership,
-        position: Position,
-        deadline: Duration,
-    ) -> Self {
+    pub(super) fn new(source: Source, leadership: &'a Leadership, position: Position) -> Self {
         Self {
             source,
             leadership,
-            deadline,
             opened_at: position.clone(),
             position,
             resume: Resume::ByToken,
@@ -85,10 +78,6 @@ impl<'a> Reader<'a> {
 
     pub(super) fn position(&self) -> &Position {
         &self.position
-    }
-
-    pub(super) fn set_deadline(&mut self, deadline: Duration) {
-        self.deadline = deadline;
     }
 
     /// The events that have arrived. Empty if none came for a second or so. An [unreadable](Event::unreadable) event comes alone, and
@@ -160,7 +149,7 @@ impl<'a> Reader<'a> {
             Resume::ByTime => Span::Between(&self.position, last),
             Resume::BeforeFragments => Span::From(self.position.time()),
         };
-        self.source.events(span, self.deadline).await
+        self.source.events(span).await
     }
 
     async fn next_batch(&mut self) -> Result<Batch, FollowError> {
@@ -168,7 +157,7 @@ impl<'a> Reader<'a> {
             Some(cursor) => cursor,
             None => self.open().await?,
         };
-        let batch = cursor.next(self.deadline).await?;
+        let batch = cursor.next(self.source.deadline).await?;
         self.cursor = (!batch.is_last()).then_some(cursor);
         Ok(batch)
     }
@@ -223,11 +212,7 @@ impl<'a> Reader<'a> {
                 if self.resume == Resume::ByToken && self.position.is_event() =>
             {
                 // Before resuming by time, check that this oplog has an event at that time. Otherwise the position is from another cluster.
-                if !self
-                    .source
-                    .has_event_at(self.position.time(), self.deadline)
-                    .await?
-                {
+                if !self.source.has_event_at(self.position.time()).await? {
                     return Err(FollowError::ForeignCheckpoint);
                 }
             }
@@ -235,7 +220,7 @@ impl<'a> Reader<'a> {
             // First resume by time, because the server may have failed on the event at the position, which is already handled.
             _ if self.resume != Resume::ByTime => {}
             (_, Some(Window { last, size: 1 })) => {
-                self.source.probe(self.deadline).await?;
+                self.source.probe().await?;
                 let unreadable = Some(cause.clone());
                 return Ok(Some(Event {
                     unreadable,
@@ -253,7 +238,7 @@ impl<'a> Reader<'a> {
 
     async fn next_window(&mut self, size: u32) -> Result<Option<Window>, FollowError> {
         let span = Span::Between(&self.position, None);
-        let mut stubs = self.source.stubs(span, size, self.deadline).await?;
+        let mut stubs = self.source.stubs(span, size).await?;
         let size = stubs.len().try_into().unwrap_or(size);
         Ok(stubs.pop().map(|last| Window { last, size }))
     }

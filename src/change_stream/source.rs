@@ -33,6 +33,8 @@ const STARTING_POINTS: [&str; 3] = ["startAfter", "resumeAfter", "startAtOperati
 const LONGEST_WAIT: Duration = Duration::from_secs(5);
 /// The server's wait for cursors that only look for existing events.
 const SHORT_WAIT: Duration = Duration::from_millis(50);
+/// The first deadline of a read. It doubles after each timeout in a row, because the server is silent while it searches a long oplog.
+pub(super) const READ_DEADLINE: Duration = Duration::from_secs(15);
 const API_STRICT_ERROR: i32 = 323;
 
 #[derive(Debug, Clone)]
@@ -41,6 +43,8 @@ pub(super) struct Source {
     pub(super) collection: Option<Collection<Document>>,
     pub(super) pipeline: Vec<Document>,
     pub(super) options: ChangeStreamOptions,
+    /// The time limit of each request to the source.
+    pub(super) deadline: Duration,
 }
 
 /// Which part of the stream a cursor reads.
@@ -120,7 +124,7 @@ impl Source {
     }
 
     /// Whether the server says that the source does not exist. We have to ask, because it opens a stream for any name, even a misspelt one.
-    pub(super) async fn is_missing(&self, deadline: Duration) -> Result<bool, FollowError> {
+    pub(super) async fn is_missing(&self) -> Result<bool, FollowError> {
         let (name, inherited) = match &self.collection {
             Some(collection) => (doc! { "$eq": collection.name() }, collection.selection_criteria()),
             None => (
@@ -135,7 +139,7 @@ impl Source {
             .database
             .run_command(list)
             .optional(server, RunCommand::selection_criteria);
-        let reply = match within(deadline, list).await {
+        let reply = match within(self.deadline, list).await {
             Err(FollowError::Mongo(error)) if code(&error).is_some() => return Ok(false),
             reply => reply?,
         };
@@ -146,124 +150,85 @@ impl Source {
     }
 
     /// Returns the starting point in the options if `as_configured` is set and they have one. Otherwise returns the current position.
-    pub(super) async fn first_position(
-        &self,
-        as_configured: bool,
-        deadline: Duration,
-    ) -> Result<Position, FollowError> {
+    pub(super) async fn first_position(&self, as_configured: bool) -> Result<Position, FollowError> {
         let mut spec = self.spec()?;
         if !as_configured {
             remove(&mut spec, &STARTING_POINTS);
         }
-        self.position_at(spec, None, deadline).await
+        self.position_at(spec, None).await
     }
 
     /// Makes the position of another source fit this one. If that is at an event which this source does not have, the server would refuse
     /// it, so this returns the position before all events of that time.
-    pub(super) async fn adopt(
-        &self,
-        position: Position,
-        deadline: Duration,
-    ) -> Result<Position, FollowError> {
+    pub(super) async fn adopt(&self, position: Position) -> Result<Position, FollowError> {
         let time = position.time();
-        if !position.is_event() || self.has_event_at(time, deadline).await? {
+        if !position.is_event() || self.has_event_at(time).await? {
             return Ok(position);
         }
-        self.position_at(self.spec()?, Some(Span::From(time)), deadline)
-            .await
+        self.position_at(self.spec()?, Some(Span::From(time))).await
     }
 
     /// The position before the first drop or rename of the source since `time`. `None` if there is none, or the oplog cannot tell.
-    pub(super) async fn before_drop(
-        &self,
-        time: Timestamp,
-        deadline: Duration,
-    ) -> Result<Option<Position>, FollowError> {
+    pub(super) async fn before_drop(&self, time: Timestamp) -> Result<Option<Position>, FollowError> {
         let drops = doc! { "$match": { "operationType": "invalidate" } };
-        let found = match self.search(Span::From(time), drops, 1, deadline).await {
+        let found = match self.search(Span::From(time), drops, 1).await {
             Err(FollowError::HistoryLost(_)) => return Ok(None),
             found => found?,
         };
         let Some(time) = found.first().map(|drop| drop.position.time()) else {
             return Ok(None);
         };
-        self.position_at(self.spec()?, Some(Span::From(time)), deadline)
+        self.position_at(self.spec()?, Some(Span::From(time)))
             .await
             .map(Some)
     }
 
-    pub(super) async fn has_event_at(
-        &self,
-        time: Timestamp,
-        deadline: Duration,
-    ) -> Result<bool, FollowError> {
-        let first = self.stubs(Span::From(time), 1, deadline).await?;
+    pub(super) async fn has_event_at(&self, time: Timestamp) -> Result<bool, FollowError> {
+        let first = self.stubs(Span::From(time), 1).await?;
         Ok(first.first().is_some_and(|event| event.position.time() == time))
     }
 
-    async fn position_at(
-        &self,
-        spec: Document,
-        span: Option<Span<'_>>,
-        deadline: Duration,
-    ) -> Result<Position, FollowError> {
+    async fn position_at(&self, spec: Document, span: Option<Span<'_>>) -> Result<Position, FollowError> {
         // Only an empty batch tells the position before the first event.
         let options = self.aggregate_options(Some(0), None);
-        let mut cursor = self
-            .open(spec, span, self.pipeline.clone(), options, deadline)
-            .await?;
-        cursor.next(deadline).await?.end()
+        let mut cursor = self.open(spec, span, self.pipeline.clone(), options).await?;
+        cursor.next(self.deadline).await?.end()
     }
 
     /// Opens a cursor with the user's pipeline and options.
-    pub(super) async fn events(&self, span: Span<'_>, deadline: Duration) -> Result<Cursor, FollowError> {
+    pub(super) async fn events(&self, span: Span<'_>) -> Result<Cursor, FollowError> {
         let options = match span {
             // Ask for an empty first batch, so that no event can make this call fail.
             Span::Between(_, Some(_)) => self.aggregate_options(Some(0), Some(SHORT_WAIT)),
             _ => self.aggregate_options(self.options.batch_size, self.options.max_await_time),
         };
-        self.open(self.spec()?, Some(span), self.pipeline.clone(), options, deadline)
+        self.open(self.spec()?, Some(span), self.pipeline.clone(), options)
             .await
     }
 
     /// The current position, if the pipeline has left out every event since `position`.
-    pub(super) async fn end_if_quiet(
-        &self,
-        position: &Position,
-        deadline: Duration,
-    ) -> Result<Option<Position>, FollowError> {
+    pub(super) async fn end_if_quiet(&self, position: &Position) -> Result<Option<Position>, FollowError> {
         let (span, options) = (Some(Span::After(position)), self.aggregate_options(Some(1), None));
         let mut cursor = self
-            .open(self.spec()?, span, self.pipeline.clone(), options, deadline)
+            .open(self.spec()?, span, self.pipeline.clone(), options)
             .await?;
-        let batch = cursor.next(deadline).await?;
+        let batch = cursor.next(self.deadline).await?;
         let is_quiet = batch.events()?.is_empty() && !batch.is_last();
         Ok(Some(batch.end()?).filter(|end| is_quiet && end.is_after(position)))
     }
 
     /// Reads up to `count` events without their documents and without the user's pipeline, so that the server cannot fail on them.
-    pub(super) async fn stubs(
-        &self,
-        span: Span<'_>,
-        count: u32,
-        deadline: Duration,
-    ) -> Result<Vec<Event>, FollowError> {
+    pub(super) async fn stubs(&self, span: Span<'_>, count: u32) -> Result<Vec<Event>, FollowError> {
         let stub = doc! { "$project": { "operationType": 1, "ns": 1, "documentKey": 1, "clusterTime": 1 } };
-        self.search(span, stub, count, deadline).await
+        self.search(span, stub, count).await
     }
 
     /// Reads up to `count` existing events without their images, through one stage of our own.
-    async fn search(
-        &self,
-        span: Span<'_>,
-        stage: Document,
-        count: u32,
-        deadline: Duration,
-    ) -> Result<Vec<Event>, FollowError> {
+    async fn search(&self, span: Span<'_>, stage: Document, count: u32) -> Result<Vec<Event>, FollowError> {
         let mut spec = self.spec()?;
         remove(&mut spec, &["fullDocument", "fullDocumentBeforeChange"]);
         let options = self.aggregate_options(Some(count), Some(SHORT_WAIT));
-        let open = |spec| self.open(spec, Some(span), vec![stage.clone()], options.clone(), deadline);
+        let open = |spec| self.open(spec, Some(span), vec![stage.clone()], options.clone());
         let mut expanded = spec.clone();
         // Include expanded events, because the position may be that of one, saved before the user changed the options.
         expanded.insert("showExpandedEvents", true);
@@ -272,7 +237,7 @@ impl Source {
             cursor => cursor?,
         };
         let search = async {
-            let mut batch = cursor.next(deadline).await?;
+            let mut batch = cursor.next(self.deadline).await?;
             let opened = batch.operation_time();
             let may_have_more = |searched| match opened {
                 // A secondary that lags does not have the start yet.
@@ -281,7 +246,7 @@ impl Source {
                 _ => Some(searched) < opened,
             };
             while batch.events()?.is_empty() && !batch.is_last() && may_have_more(batch.end()?.time()) {
-                batch = cursor.next(deadline).await?;
+                batch = cursor.next(self.deadline).await?;
             }
             batch
                 .events()?
@@ -289,18 +254,16 @@ impl Source {
                 .map(|raw| event(raw.to_owned()))
                 .collect::<Result<_, FollowError>>()
         };
-        within(deadline, search).await
+        within(self.deadline, search).await
     }
 
     /// Reads from a cursor that matches no event. If even that fails, an earlier error was not caused by an event.
-    pub(super) async fn probe(&self, deadline: Duration) -> Result<(), FollowError> {
+    pub(super) async fn probe(&self) -> Result<(), FollowError> {
         let options = self.aggregate_options(Some(0), Some(SHORT_WAIT));
         let nothing = doc! { "$match": { "_id": 0 } };
-        let mut cursor = self
-            .open(Document::new(), None, vec![nothing], options, deadline)
-            .await?;
-        cursor.next(deadline).await?;
-        cursor.next(deadline).await.map(drop)
+        let mut cursor = self.open(Document::new(), None, vec![nothing], options).await?;
+        cursor.next(self.deadline).await?;
+        cursor.next(self.deadline).await.map(drop)
     }
 
     fn spec(&self) -> Result<Document, Error> {
@@ -328,7 +291,6 @@ impl Source {
         span: Option<Span<'_>>,
         mut stages: Vec<Document>,
         mut options: AggregateOptions,
-        deadline: Duration,
     ) -> Result<Cursor, FollowError> {
         if let Some(span) = span {
             remove(&mut spec, &STARTING_POINTS);
@@ -356,8 +318,8 @@ impl Source {
             }
         };
         // Override the cluster's `defaultMaxTimeMS`, which would end each long search. Our own deadline expires first, and grows on retry.
-        options.max_time = Some(deadline * 2);
-        let batches = within(deadline, aggregate.with_options(options).batch()).await?;
+        options.max_time = Some(self.deadline * 2);
+        let batches = within(self.deadline, aggregate.with_options(options).batch()).await?;
         Ok(Cursor(batches))
     }
 }

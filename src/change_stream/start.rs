@@ -1,7 +1,5 @@
 //! Decides where a new leader begins, and runs the rebuild hook on the way.
 
-use std::time::Duration;
-
 use futures_util::TryStreamExt;
 use mongodb::bson::{Bson, Document, Timestamp, doc};
 
@@ -23,12 +21,8 @@ use crate::{
 const LOOK_BACK: u32 = 600;
 
 /// Returns whether the source is missing.
-pub(super) async fn log_source(
-    source: &Source,
-    stream: &StreamName,
-    deadline: Duration,
-) -> Result<bool, FollowError> {
-    let (name, is_missing) = (source.namespace(), source.is_missing(deadline).await?);
+pub(super) async fn log_source(source: &Source, stream: &StreamName) -> Result<bool, FollowError> {
+    let (name, is_missing) = (source.namespace(), source.is_missing().await?);
     if is_missing {
         tracing::warn!(target: CHANGE_STREAM, %stream, "{stream} follows {name}, which does not exist yet. Check the name and the URL");
     } else {
@@ -43,7 +37,6 @@ pub(super) async fn start(
     leadership: &Leadership,
     checkpoint: &mut Checkpoint,
     stored: &Document,
-    deadline: Duration,
 ) -> Result<Option<Position>, FollowError> {
     let stream = leadership.stream();
     let rebuild = stored.get_document("rebuild").ok();
@@ -62,8 +55,7 @@ pub(super) async fn start(
     if is_new
         && planned.is_none()
         && !must_rebuild
-        && let Some(oldest) =
-            continued_position(settings, stream, checkpoint, here.as_ref(), deadline).await?
+        && let Some(oldest) = continued_position(settings, stream, checkpoint, here.as_ref()).await?
     {
         checkpoint.save_at(&oldest).await?;
         return Ok(Some(oldest));
@@ -76,7 +68,7 @@ pub(super) async fn start(
         if let Some(mut saved) = saved? {
             // `--keep-position` has accepted any source.
             if stored.get("source") == Some(&Bson::Null) {
-                saved = settings.source.adopt(saved, deadline).await?;
+                saved = settings.source.adopt(saved).await?;
                 checkpoint.save_at(&saved).await?;
             }
             let time = saved.wall_time();
@@ -85,7 +77,7 @@ pub(super) async fn start(
         }
         let first = match planned {
             Some(planned) => planned,
-            None => new_position(settings, leadership, deadline).await?,
+            None => new_position(settings, leadership).await?,
         };
         checkpoint.save_at(&first).await?;
         tracing::warn!(target: CHANGE_STREAM, %stream, "{stream} had no checkpoint, so earlier events are not handled");
@@ -94,12 +86,7 @@ pub(super) async fn start(
 
     let first = match planned {
         Some(planned) => planned,
-        None => {
-            settings
-                .source
-                .first_position(rebuild.is_none(), deadline)
-                .await?
-        }
+        None => settings.source.first_position(rebuild.is_none()).await?,
     };
     // Save the position first, so that a retry reuses it. A later one would miss the deletion of a document that this attempt has copied.
     let begun = doc! { "rebuild": { "resumeToken": first.token() }, "source": settings.source.namespace() };
@@ -130,23 +117,17 @@ pub(super) async fn start(
 
 /// Where a stream without a checkpoint begins. If its database was dropped while this replica competed, the checkpoint has probably gone
 /// with it. The stream then begins at that drop, and so waits for a person.
-async fn new_position(
-    settings: &Settings,
-    leadership: &Leadership,
-    deadline: Duration,
-) -> Result<Position, FollowError> {
+async fn new_position(settings: &Settings, leadership: &Leadership) -> Result<Position, FollowError> {
     let source = &settings.source;
     let seconds = u32::try_from(leadership.competing_for().as_secs())
         .map_or(LOOK_BACK, |seconds| seconds.min(LOOK_BACK));
-    let first = source.first_position(true, deadline).await?;
+    let first = source.first_position(true).await?;
     if seconds == 0 || source.has_starting_point()? || source.database.name() != settings.checkpoints.name() {
         return Ok(first);
     }
     // Round up, so that a drop before the start, as in the set-up of a test, never counts.
     let time = (first.time().time + 1).saturating_sub(seconds);
-    let dropped = source
-        .before_drop(Timestamp { time, increment: 0 }, deadline)
-        .await?;
+    let dropped = source.before_drop(Timestamp { time, increment: 0 }).await?;
     Ok(dropped.unwrap_or(first))
 }
 
@@ -190,7 +171,6 @@ async fn continued_position(
     stream: &StreamName,
     checkpoint: &Checkpoint,
     here: Option<&Bson>,
-    deadline: Duration,
 ) -> Result<Option<Position>, FollowError> {
     let (streams, source) = (&settings.predecessors, &settings.source);
     if streams.is_empty() {
@@ -226,11 +206,11 @@ async fn continued_position(
     };
     if its_source.as_ref() != Some(&followed) {
         // A misspelt collection overlaps with its database too.
-        if its_source.is_some() && source.is_missing(deadline).await? {
+        if its_source.is_some() && source.is_missing().await? {
             let streams = format!("{names} ({followed} does not exist)");
             return Err(FollowError::CannotContinue { streams });
         }
-        oldest = source.adopt(oldest, deadline).await?;
+        oldest = source.adopt(oldest).await?;
     }
     let time = oldest.wall_time();
     tracing::info!(target: CHANGE_STREAM, %stream, "{stream} continues {names} from {time}");

@@ -2,10 +2,8 @@
 
 use std::time::Duration;
 
+use super::source::READ_DEADLINE;
 use crate::support::backoff::backoff;
-
-/// The first deadline of a read. It doubles after each timeout in a row, because the server is silent while it searches a long oplog.
-const READ_DEADLINE: Duration = Duration::from_secs(15);
 
 /// The failures since the stream last made progress.
 #[derive(Default)]
