@@ -269,16 +269,10 @@ impl<'a, T: DeserializeOwned + 'static, H: Handler<T, Error = HandlerError>> Del
             return Ok(Err(Fault::of_server(error)));
         }
         // Catch panics here too, because the user's `Deserialize` can panic on a document.
-        let decoded = match catch_unwind(AssertUnwindSafe(|| {
-            events.iter().map(|event| decode(&event.raw)).collect()
-        })) {
+        let decode_all = || events.iter().map(|event| decode(&event.raw)).collect();
+        let decoded = match catch_unwind(AssertUnwindSafe(decode_all)) {
             Ok(Ok(decoded)) => decoded,
-            Ok(Err(error)) => {
-                return Ok(Err(Fault {
-                    error: Box::new(error),
-                    stage: Stage::Decoding,
-                }));
-            }
+            Ok(Err(error)) => return Ok(Err(Fault::new(Stage::Decoding, Box::new(error)))),
             Err(panic) => return Ok(Err(Fault::of_panic(panic))),
         };
         if H::NEEDS_TRANSACTION {
@@ -286,10 +280,7 @@ impl<'a, T: DeserializeOwned + 'static, H: Handler<T, Error = HandlerError>> Del
         }
         let call = AssertUnwindSafe(self.handler.handle(decoded, &mut checkpoint.session));
         let mut result = match call.catch_unwind().await {
-            Ok(result) => result.map_err(|error| Fault {
-                error,
-                stage: Stage::Handler,
-            }),
+            Ok(result) => result.map_err(|error| Fault::new(Stage::Handler, error)),
             Err(panic) => Err(Fault::of_panic(panic)),
         };
         match (H::NEEDS_TRANSACTION, result.is_ok()) {
@@ -385,13 +376,8 @@ impl<'a, T: DeserializeOwned + 'static, H: Handler<T, Error = HandlerError>> Del
         }
         // If the hook has kept its `Failure`, the error is still shared, so only its text can be returned.
         let error = Arc::try_unwrap(cause).unwrap_or_else(|error| describe(&**error).into());
-        Err(End::Recorded(end.unwrap_or_else(|| {
-            Fault {
-                error,
-                stage: fault.stage,
-            }
-            .into_error(name)
-        })))
+        let fault = Fault::new(fault.stage, error);
+        Err(End::Recorded(end.unwrap_or_else(|| fault.into_error(name))))
     }
 
     fn got_on(&mut self) {

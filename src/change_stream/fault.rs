@@ -94,28 +94,24 @@ pub(super) fn panicked(who: &str, panic: &(dyn Any + Send)) -> HandlerError {
 }
 
 impl Fault {
+    pub(super) fn new(stage: Stage, error: HandlerError) -> Self {
+        Self { error, stage }
+    }
+
     pub(super) fn of_server(error: &Error) -> Self {
         let hint = "the event is larger than 16 MB. End the pipeline with the stage {$changeStreamSplitLargeEvent: {}}";
-        Self {
-            error: explain(error.clone(), TOO_LARGE, hint),
-            stage: Stage::Server,
-        }
+        Self::new(Stage::Server, explain(error.clone(), TOO_LARGE, hint))
     }
 
     pub(super) fn of_commit(error: Error) -> Self {
         let hint = "MongoDB has aborted the transaction. It does that after any failed write, also a duplicate key that the handler \
                     accepts, and after a minute. Use an upsert for a document that may exist";
-        Self {
-            error: explain(error, NO_SUCH_TRANSACTION, hint),
-            stage: Stage::Handler,
-        }
+        Self::new(Stage::Handler, explain(error, NO_SUCH_TRANSACTION, hint))
     }
 
     pub(super) fn of_panic(panic: Box<dyn Any + Send>) -> Self {
-        Self {
-            error: panicked("the handler", &*panic),
-            stage: Stage::Panic(panic),
-        }
+        let error = panicked("the handler", &*panic);
+        Self::new(Stage::Panic(panic), error)
     }
 
     /// Whether the event is not at fault: MongoDB is overloaded, or the drivers' "Convenient API for Transactions" would retry.
