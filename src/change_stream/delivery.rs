@@ -19,7 +19,7 @@ use super::{
     checkpoint::{Checkpoint, SAVE_INTERVAL},
     decode::decode,
     error::{FollowError, HandlerError, describe, summarize},
-    event::{Event, age},
+    event::Event,
     failure::{Decision, Failure, pause},
     fault::{Fault, Stage, is_overload},
     follower::Settings,
@@ -210,7 +210,7 @@ impl<'a, T: DeserializeOwned + 'static, H: Handler<T, Error = HandlerError>> Del
             self.settings.source.deadline = self.streak.deadline();
             self.is_source_missing = Some(self.settings.source.is_missing().await?);
         }
-        let is_recent = |saved: Position| age(&saved) < MISSING_SAVE_INTERVAL;
+        let is_recent = |saved: Position| saved.age() < MISSING_SAVE_INTERVAL;
         Ok(self.is_source_missing == Some(true) && checkpoint.position().is_some_and(is_recent))
     }
 
@@ -264,7 +264,7 @@ impl<'a, T: DeserializeOwned + 'static, H: Handler<T, Error = HandlerError>> Del
         let Some((first, last)) = events.first().zip(events.last()) else {
             return Ok(Ok(()));
         };
-        self.leadership.set_lag(age(&first.position));
+        self.leadership.set_lag(first.position.age());
         if let Some(error) = &first.unreadable {
             return Ok(Err(Fault::of_server(error)));
         }

@@ -1,7 +1,5 @@
 //! An event as the server has sent it. Nothing here fails on a user's data, because messages must be able to name an invalid event.
 
-use std::time::{Duration, UNIX_EPOCH};
-
 use mongodb::{
     bson::{Document, RawDocument, RawDocumentBuf, Utf8Lossy, error::Error as BsonError},
     error::Error,
@@ -48,12 +46,6 @@ impl Event {
         });
         printable(&words.join(" "))
     }
-}
-
-/// How long ago a position was current, by this machine's clock.
-pub(super) fn age(position: &Position) -> Duration {
-    let made = UNIX_EPOCH + Duration::from_secs(position.time().time.into());
-    made.elapsed().unwrap_or_default()
 }
 
 /// Joins the fragments that `$changeStreamSplitLargeEvent` makes of a large event. Each fragment has some of the event's fields.

@@ -1,5 +1,7 @@
 //! A resume token, and the few fields that we read from it. The text of resume tokens sorts in the order of the stream.
 
+use std::time::{Duration, SystemTime};
+
 use jiff::SignedDuration;
 use mongodb::bson::{Document, RawDocument, Timestamp};
 
@@ -41,6 +43,11 @@ impl Position {
     /// The cluster time as people read it, in whole seconds.
     pub(crate) fn wall_time(&self) -> jiff::Timestamp {
         jiff::Timestamp::UNIX_EPOCH + SignedDuration::from_secs(self.time.time.into())
+    }
+
+    /// How long ago this position was current, by this machine's clock.
+    pub(super) fn age(&self) -> Duration {
+        SystemTime::from(self.wall_time()).elapsed().unwrap_or_default()
     }
 
     pub(super) fn is_after(&self, other: &Self) -> bool {

@@ -6,7 +6,6 @@ use mongodb::bson::{Bson, Document, Timestamp, doc};
 use super::{
     checkpoint::{Checkpoint, origin},
     error::{FollowError, WRITE_DEADLINE, within},
-    event::age,
     follower::Settings,
     namespace::Namespace,
     position::Position,
@@ -93,7 +92,7 @@ pub(super) async fn start(
     checkpoint.update(doc! { "$set": begun }).await?;
     tracing::info!(target: CHANGE_STREAM, %stream, "{stream} is being rebuilt");
     leadership.set_problem(None);
-    leadership.set_lag(age(&first));
+    leadership.set_lag(first.age());
     tokio::select! {
         biased;
         // The hook may have returned early, because it was asked to stop.
@@ -252,11 +251,9 @@ pub(super) async fn request_rebuild(
 fn position_in(document: &Document) -> Result<Option<Position>, FollowError> {
     match document.get("resumeToken") {
         None | Some(Bson::Null) => Ok(None),
-        Some(token) => token
-            .as_document()
-            .cloned()
-            .and_then(Position::new)
-            .map(Some)
-            .ok_or(FollowError::ForeignCheckpoint),
+        Some(Bson::Document(token)) if let Some(position) = Position::new(token.clone()) => {
+            Ok(Some(position))
+        }
+        Some(_) => Err(FollowError::ForeignCheckpoint),
     }
 }
