@@ -10,6 +10,7 @@ use mongodb::{
 };
 
 use super::{
+    cursor::first_batch,
     error::{FollowError, WRITE_DEADLINE, within},
     event::Event,
     follower::Settings,
@@ -278,19 +279,6 @@ pub(crate) async fn origin(collection: &Collection<Document>) -> Result<Option<B
         Err(error) if code(&error) == Some(UNAUTHORIZED) => return Ok(None),
         reply => reply?,
     };
-    let uuid = || {
-        let first = reply
-            .get_document("cursor")
-            .ok()?
-            .get_array("firstBatch")
-            .ok()?
-            .first()?;
-        first
-            .as_document()?
-            .get_document("info")
-            .ok()?
-            .get("uuid")
-            .cloned()
-    };
-    Ok(uuid())
+    let listed = first_batch(&reply).and_then(|batch| batch.first()?.as_document());
+    Ok(listed.and_then(|listed| listed.get_document("info").ok()?.get("uuid").cloned()))
 }

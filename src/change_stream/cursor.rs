@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures_util::TryStreamExt;
 use mongodb::{
-    bson::{RawBsonRef, RawDocument, Timestamp},
+    bson::{Array, Document, RawBsonRef, RawDocument, RawDocumentBuf, Timestamp},
     error::{Error, ErrorKind},
     raw_batch_cursor::{RawBatch, RawBatchCursor},
 };
@@ -15,12 +15,17 @@ use super::{
     position::Position,
 };
 
-pub(super) fn event(raw: mongodb::bson::RawDocumentBuf) -> Result<Event, FollowError> {
+pub(super) fn event(raw: RawDocumentBuf) -> Result<Event, FollowError> {
     Ok(Event {
         position: Position::in_field(&raw, "_id").ok_or_else(missing_position)?,
         raw,
         unreadable: None,
     })
+}
+
+/// The results in the reply to a command such as `listCollections`.
+pub(super) fn first_batch(reply: &Document) -> Option<&Array> {
+    reply.get_document("cursor").ok()?.get_array("firstBatch").ok()
 }
 
 fn missing_position() -> FollowError {

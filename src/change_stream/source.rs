@@ -15,7 +15,7 @@ use mongodb::{
 
 use super::{
     checkpoint::CHECKPOINTS,
-    cursor::{Cursor, event},
+    cursor::{Cursor, event, first_batch},
     dead_letters::DEAD_LETTERS,
     error::{FollowError, within},
     event::Event,
@@ -143,10 +143,7 @@ impl Source {
             Err(FollowError::Mongo(error)) if code(&error).is_some() => return Ok(false),
             reply => reply?,
         };
-        let found = reply
-            .get_document("cursor")
-            .and_then(|cursor| cursor.get_array("firstBatch"));
-        Ok(found.is_ok_and(Vec::is_empty))
+        Ok(first_batch(&reply).is_some_and(Vec::is_empty))
     }
 
     /// Returns the starting point in the options if `as_configured` is set and they have one. Otherwise returns the current position.
