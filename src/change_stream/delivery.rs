@@ -132,8 +132,9 @@ impl<'a, T: DeserializeOwned + 'static, H: Handler<T, Error = HandlerError>> Del
             error,
             FollowError::HistoryLost(_) | FollowError::ForeignCheckpoint
         );
+        let may_rebuild = self.settings.rebuild_when_lost && self.settings.rebuild.is_some();
         // Rebuild only once in a row. If the new position is lost before its first use, another rebuild would not help.
-        if is_lost && self.settings.rebuilds_when_lost() && !self.streak.has_requested_rebuild {
+        if is_lost && may_rebuild && !self.streak.has_requested_rebuild {
             tracing::warn!(target: CHANGE_STREAM, %stream, "{stream} has lost its position, and will be rebuilt");
             request_rebuild(&mut checkpoint, &error).await?;
             self.streak.has_requested_rebuild = true;

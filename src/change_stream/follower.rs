@@ -1,6 +1,6 @@
 //! [`Follower`]: the settings of a follower, and the calls that run it.
 
-use std::marker::PhantomData;
+use std::{marker::PhantomData, sync::Arc};
 
 use mongodb::{
     ClientSession, Collection, Database, bson::Document, change_stream::event::ChangeStreamEvent,
@@ -49,15 +49,9 @@ pub(super) struct Settings {
     pub(super) checkpoints: Database,
     /// The streams that this one continues.
     pub(super) predecessors: Vec<String>,
-    pub(super) on_failure: Option<Hook<Failure, Decision>>,
-    pub(super) rebuild: Option<Hook<Leadership, ()>>,
-    rebuild_when_lost: bool,
-}
-
-impl Settings {
-    pub(super) fn rebuilds_when_lost(&self) -> bool {
-        self.rebuild_when_lost && self.rebuild.is_some()
-    }
+    pub(super) on_failure: Option<Arc<Hook<Failure, Decision>>>,
+    pub(super) rebuild: Option<Arc<Hook<Leadership, ()>>>,
+    pub(super) rebuild_when_lost: bool,
 }
 
 impl Follower {
@@ -153,7 +147,7 @@ impl<T: DeserializeOwned + Send + Sync + 'static> Follower<T> {
     where
         F: Future<Output = Result<Decision, HandlerError>> + Send + 'static,
     {
-        self.settings.on_failure = Some(Hook::new(hook));
+        self.settings.on_failure = Some(Arc::new(Hook::new(hook)));
         self
     }
 
@@ -175,7 +169,7 @@ impl<T: DeserializeOwned + Send + Sync + 'static> Follower<T> {
     where
         F: Future<Output = Result<(), HandlerError>> + Send + 'static,
     {
-        self.settings.rebuild = Some(Hook::new(hook));
+        self.settings.rebuild = Some(Arc::new(Hook::new(hook)));
         self
     }
 

@@ -1,6 +1,6 @@
 //! A common interface for the closures that users pass, so that one loop serves all of them.
 
-use std::{fmt, panic::AssertUnwindSafe, sync::Arc};
+use std::{fmt, panic::AssertUnwindSafe};
 
 use futures_util::{FutureExt, future::BoxFuture};
 use mongodb::{ClientSession, change_stream::event::ChangeStreamEvent};
@@ -70,7 +70,7 @@ impl<T, E, H: AsyncFnMut(Events<T>, &mut ClientSession) -> Result<(), E>> Handle
 }
 
 /// A stored callback. Each call consumes a clone of it, which is the only way to store an async closure whose future is `Send`.
-pub(super) struct Hook<A, R>(Arc<dyn Fn(A) -> BoxFuture<'static, Result<R, HandlerError>> + Send + Sync>);
+pub(super) struct Hook<A, R>(Box<dyn Fn(A) -> BoxFuture<'static, Result<R, HandlerError>> + Send + Sync>);
 
 impl<A: Send + 'static, R: 'static> Hook<A, R> {
     /// A panic becomes an error, so that the checkpoint records it, and `--skip` can get past it.
@@ -78,7 +78,7 @@ impl<A: Send + 'static, R: 'static> Hook<A, R> {
     where
         F: Future<Output = Result<R, HandlerError>> + Send + 'static,
     {
-        Self(Arc::new(move |argument| {
+        Self(Box::new(move |argument| {
             let hook = hook.clone();
             let call = AssertUnwindSafe(async move { hook(argument).await }).catch_unwind();
             Box::pin(call.map(|result| result.unwrap_or_else(|panic| Err(panicked("the hook", &*panic)))))
@@ -87,12 +87,6 @@ impl<A: Send + 'static, R: 'static> Hook<A, R> {
 
     pub(super) fn call(&self, argument: A) -> BoxFuture<'static, Result<R, HandlerError>> {
         self.0(argument)
-    }
-}
-
-impl<A, R> Clone for Hook<A, R> {
-    fn clone(&self) -> Self {
-        Self(self.0.clone())
     }
 }
 
