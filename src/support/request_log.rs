@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use tracing::level_filters::LevelFilter;
 
 use super::{
-    log::{emit, log},
+    log::log,
     telemetry::{LEASE, LOCK},
 };
 
@@ -51,51 +51,44 @@ pub(crate) async fn logged<T, E: Display>(
 }
 
 /// Logs a request on drop, so that a request is logged even if its caller cancels it.
-pub(crate) struct RequestLog(Option<Box<Request>>);
-
-struct Request {
+pub(crate) struct RequestLog<'a> {
     subject: Subject,
-    name: String,
-    operation: String,
-    began: Instant,
+    name: &'a str,
+    operation: &'a str,
+    /// `None` if nobody wants debug events.
+    began: Option<Instant>,
     result: Option<String>,
 }
 
-impl RequestLog {
-    pub(crate) fn begin(subject: Subject, name: &str, operation: &str) -> Self {
-        Self(is_enabled().then(|| {
-            Box::new(Request {
-                subject,
-                name: name.to_owned(),
-                operation: operation.to_owned(),
-                began: Instant::now(),
-                result: None,
-            })
-        }))
+impl<'a> RequestLog<'a> {
+    pub(crate) fn begin(subject: Subject, name: &'a str, operation: &'a str) -> Self {
+        Self {
+            subject,
+            name,
+            operation,
+            began: is_enabled().then(Instant::now),
+            result: None,
+        }
     }
 
     pub(crate) fn end(mut self, result: impl Display) {
-        if let Some(request) = &mut self.0 {
-            request.result = Some(result.to_string());
-        }
+        self.result = self.began.is_some().then(|| result.to_string());
     }
 }
 
-impl Drop for RequestLog {
+impl Drop for RequestLog<'_> {
     fn drop(&mut self) {
-        let Some(request) = self.0.take() else { return };
-        let duration_ms = i64::try_from(request.began.elapsed().as_millis()).unwrap_or(i64::MAX);
-        emit(move || {
-            let (name, operation) = (&*request.name, &*request.operation);
-            let result = request.result.as_deref().unwrap_or("cancelled");
-            match request.subject {
-                Subject::Stream => {
-                    tracing::debug!(target: LOCK, stream = %name, operation, duration_ms, result, "lock request");
-                }
-                Subject::Lease => {
-                    tracing::debug!(target: LEASE, lease = %name, operation, duration_ms, result, "API request");
-                }
+        let Some(began) = self.began else { return };
+        let duration_ms = i64::try_from(began.elapsed().as_millis()).unwrap_or(i64::MAX);
+        let operation = self.operation.to_owned();
+        let result = self.result.take().unwrap_or_else(|| "cancelled".to_owned());
+        match self.subject {
+            Subject::Stream => {
+                log!(debug, target: LOCK, %stream = self.name, operation, duration_ms, result, "lock request");
             }
-        });
+            Subject::Lease => {
+                log!(debug, target: LEASE, %lease = self.name, operation, duration_ms, result, "API request");
+            }
+        }
     }
 }
