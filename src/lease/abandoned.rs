@@ -27,8 +27,9 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) struct Abandoned {
     api: Api,
     known: Known,
-    holder: String,
-    silence: Duration,
+    pub(crate) holder: String,
+    /// The minimum time for which the holder has not renewed the lock. It may not have passed yet if `wait` ended the watch early.
+    pub(crate) silence: Duration,
     /// The original metadata, if the Lease belongs to another tool. The release keeps it, so that the Lease gets none of our labels.
     foreign: Option<Metadata>,
 }
@@ -88,15 +89,6 @@ impl Abandoned {
         LockError::ActionRequired(format!(
             "{holder} still renews the lock, so it was not released. To end its leadership, stop that instance"
         ))
-    }
-
-    pub(crate) fn holder(&self) -> &str {
-        &self.holder
-    }
-
-    /// The minimum time for which the holder has not renewed the lock. It may not have passed yet if `wait` ended the watch early.
-    pub(crate) fn silence(&self) -> Duration {
-        self.silence
     }
 
     /// Frees the lock, as its holder would. The Lease keeps the fencing token, so the next one is higher.

@@ -276,11 +276,8 @@ impl LeaseLockService {
         let has_ended = own.report.as_ref().is_some_and(|report| report.outcome.is_some());
         let mut may_lack_outcome = has_ended && own.unconfirmed.is_some();
         let is_leader = own.held_until(self.clock.now()).is_some();
-        let mut unchecked_twin = if operation == Operation::Acquire && !is_leader {
-            stream.twin.as_deref()
-        } else {
-            None
-        };
+        let must_check_twin = operation == Operation::Acquire && !is_leader;
+        let mut unchecked_twin = stream.twin.as_deref().filter(|_| must_check_twin);
         // A renewal takes two rounds. The first one sends the write, and the reply has the new Lease. In the second one, `decide` finds
         // the write in that Lease, and returns the grant.
         for _ in 0..MAX_STEPS {

@@ -43,9 +43,8 @@ pub(super) async fn warn_if_slow(api: &Api, lease: &str, reply: impl Future<Outp
         );
     // Do not warn during an overload, which has a warning of its own.
     } else if !api.admission.is_overloaded() && lock(&api.slow).warned.is_due((), EVERY) {
-        let name = lease.to_owned();
         let began = Instant::now();
-        log!(warn, target: LEASE, lease = name, "the API server has not answered for {SLOW:?}");
+        log!(warn, target: LEASE, lease = lease.to_owned(), "the API server has not answered for {SLOW:?}");
         // Time a read while the write is pending. Drop the read if the write ends first: its reply would show only that a stall is over.
         tokio::select! {
             biased;

@@ -56,15 +56,6 @@ impl Twin {
         let seen = lock(&self.seen);
         seen.known.is_forgettable(now) && seen.refusal.as_ref().is_none_or(|(_, until)| now >= *until)
     }
-
-    /// Warns once for each holder.
-    fn warn(&self, seen: &mut Seen, holder: &str, problem: &'static str) {
-        if seen.warned.is_due(holder.to_owned(), Duration::MAX) {
-            let lease = self.lease.clone();
-            let holder = holder.to_owned();
-            log!(warn, target: LEASE, %stream = seen.known.stream(), lease, holder, "the Lease {lease} is held {problem} {EXACT_NAME}");
-        }
-    }
 }
 
 impl LeaseLockService {
@@ -106,7 +97,10 @@ impl LeaseLockService {
                 } else {
                     "for the same stream, so this process stands by. All replicas must agree on"
                 };
-                twin.warn(seen, holder, problem);
+                // Warn once for each holder.
+                if seen.warned.is_due(holder.clone(), Duration::MAX) {
+                    log!(warn, target: LEASE, %stream, lease = twin.lease.clone(), holder = holder.clone(), "the Lease {lease} is held {problem} {EXACT_NAME}");
+                }
                 seen.refusal = Some((error.clone(), now + HEAD_START));
             }
             // Ignore a twin that locks another stream, or whose token is unusable.

@@ -9,7 +9,7 @@ use futures_util::TryStreamExt;
 use kube::{
     Client,
     api::{ListParams, WatchParams},
-    core::{ObjectList, Request, WatchEvent},
+    core::{ObjectList, WatchEvent},
 };
 use tokio::{
     sync::watch::Sender,
@@ -107,15 +107,13 @@ pub(super) async fn watch(
         down_since.send_if_modified(|since| since.take().is_some());
         on_update(update);
     };
-    let namespace = client.default_namespace().to_owned();
     let client = obeying_retry_after(client);
     let mut position = Position::default();
-    let leases = api::leases(&namespace);
     let mut failures = 0;
     let mut last_logged = LastLogged::default();
     loop {
         let began = Instant::now();
-        let Err(error) = list_and_watch(&client, &leases, scope, &mut position, &on_update).await;
+        let Err(error) = list_and_watch(&client, scope, &mut position, &on_update).await;
         let code = match &error {
             kube::Error::Api(status) => Some(status.code),
             _ => None,
@@ -135,7 +133,7 @@ pub(super) async fn watch(
         }
         // A successful list does not reset the backoff, because each watch after it may fail at once.
         failures = if began.elapsed() > STABLE { 1 } else { failures + 1 };
-        let namespace = namespace.clone();
+        let namespace = client.default_namespace().to_owned();
         match error {
             kube::Error::Api(status) if status.code == 403 => {
                 on_update(Update::Forbidden(status.message));
@@ -162,11 +160,11 @@ pub(super) async fn watch(
 /// Lists first, unless there is a `version` to continue from. Returns the error that ended the watch.
 async fn list_and_watch(
     client: &Client,
-    leases: &Request,
     scope: Scope<'_>,
     Position { next_page, version }: &mut Position,
     on_update: &(impl Fn(Update) + Sync),
 ) -> kube::Result<Infallible> {
+    let leases = api::leases(client.default_namespace());
     let (labels, name) = match scope {
         Scope::All => (LOCK_AND_NOTE_SELECTOR, None),
         Scope::Notes => (NOTE_SELECTOR, None),

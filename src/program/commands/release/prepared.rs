@@ -44,8 +44,8 @@ pub(super) async fn prepare<'a>(
             let (client, name) = (leases.client.clone(), leases.lease_name(stream));
             let lease = Abandoned::watch(client, &leases.namespace, &name, stream, wait).await?;
             lease.map(|lease| Release {
-                holder: lease.holder().to_owned(),
-                silence: lease.silence(),
+                holder: lease.holder.clone(),
+                silence: lease.silence,
                 write: Box::pin(lease.release()),
             })
         }
