@@ -1,6 +1,6 @@
 //! Asks the API server which permissions on Leases a user lacks, without trying them. `leasewarden doctor` uses this too.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use kube::{
     Client,
@@ -108,13 +108,8 @@ impl Access<'_> {
         // Check the user's rules too: a Role may grant a verb only for named Leases, which the check above does not show.
         let spec = json!({"namespace": self.namespace});
         let rules: Rules = self.review("SelfSubjectRulesReview", spec).await?;
-        missing.retain(|verb| {
-            !rules
-                .resource_rules
-                .iter()
-                .flatten()
-                .any(|rule| rule.allows(verb))
-        });
+        let rules = rules.resource_rules.unwrap_or_default();
+        missing.retain(|verb| !rules.iter().any(|rule| rule.allows(verb)));
         Ok(missing)
     }
 
@@ -138,14 +133,28 @@ impl Access<'_> {
         Ok(self.user.request::<Review<T>>(request).await?.status)
     }
 
-    fn denial(&self, missing: &[&str], lease: Option<&str>) -> String {
-        format!(
-            "missing permission: {} leases.{GROUP} in namespace {}{}. {}",
-            missing.join(", "),
-            self.namespace,
-            lease.map_or_default(|lease| format!(", for the Lease {lease}")),
-            how_to_grant(self.namespace)
-        )
+    /// Fails if the user may not lead with this Lease, or with any.
+    async fn check(&self, lease: Option<&str>) -> Result<(), LockError> {
+        let missing = match lease {
+            Some(_) => self.missing(&NEEDED, lease).await,
+            None => self.missing_for_all().await,
+        };
+        match missing {
+            Ok(missing) if missing.is_empty() => Ok(()),
+            Ok(missing) => Err(LockError::ActionRequired(format!(
+                "missing permission: {} leases.{GROUP} in namespace {}{}. {}",
+                missing.join(", "),
+                self.namespace,
+                lease.map_or_default(|lease| format!(", for the Lease {lease}")),
+                how_to_grant(self.namespace)
+            ))),
+            // Let the check pass: this cluster forbids or lacks access reviews, so a retry would not help.
+            Err(error) if is_forbidden_or_absent(&error) => Ok(()),
+            Err(kube::Error::Api(status)) if status.code == 401 => {
+                Err(LockError::ActionRequired(rejected_credentials()))
+            }
+            Err(error) => Err(LockError::Unknown(chain(&error))),
+        }
     }
 
     async fn finds(&self, lease: &str) -> kube::Result<bool> {
@@ -169,35 +178,16 @@ impl LeaseLockService {
             // No permission helps if the stream can have no Lease.
             self.naming.check(stream.as_str())?;
         }
-        let client = self.api.client.clone();
-        let namespace = self.namespace().to_owned();
+        let api = Arc::clone(&self.api);
         let lease = stream.map(|stream| self.lease_name(stream));
         self.spawn(async move {
             let access = Access {
-                user: &client,
-                namespace: &namespace,
+                user: &api.client,
+                namespace: &api.namespace,
             };
-            let missing = async {
-                match &lease {
-                    Some(lease) => access.missing(&NEEDED, Some(lease)).await,
-                    None => access.missing_for_all().await,
-                }
-            };
-            match timeout(LIMIT, missing).await {
-                Ok(Ok(missing)) if missing.is_empty() => Ok(()),
-                Ok(Ok(missing)) => Err(LockError::ActionRequired(
-                    access.denial(&missing, lease.as_deref()),
-                )),
-                // Let the check pass: this cluster forbids or lacks access reviews, so a retry would not help.
-                Ok(Err(error)) if is_forbidden_or_absent(&error) => Ok(()),
-                Ok(Err(kube::Error::Api(status))) if status.code == 401 => {
-                    Err(LockError::ActionRequired(rejected_credentials()))
-                }
-                Ok(Err(error)) => Err(LockError::Unknown(chain(&error))),
-                Err(_) => Err(LockError::Unknown(format!(
-                    "the API server did not answer within {LIMIT:?}"
-                ))),
-            }
+            let silence = |_| LockError::Unknown(format!("the API server did not answer within {LIMIT:?}"));
+            let answer = timeout(LIMIT, access.check(lease.as_deref())).await;
+            answer.map_err(silence)?
         })
         .await
     }
