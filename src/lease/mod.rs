@@ -10,7 +10,7 @@
 //
 // | file | what it does |
 // |---|---|
-// | `service`, `stream` | `LeaseLockService`: carries out a call step by step; `builder` sets it up, or returns an `error` |
+// | `service`, `stream` | `LeaseLockService`: carries out a call step by step; `builder` sets it up |
 // | `learn` | applies replies and watch events to the cache, and evicts unused streams |
 // | `recent` | remembers released Leases, so that the next acquisition needs no read |
 // | `protocol` | decides the next step of a call, without I/O |
@@ -30,7 +30,6 @@ mod abandoned;
 mod api;
 mod builder;
 mod by_name;
-mod error;
 mod learn;
 pub(crate) mod mark;
 mod name;
@@ -50,8 +49,7 @@ mod watch;
 
 pub(crate) use abandoned::{Abandoned, release_crashed};
 pub(crate) use api::{is_admission_error, is_terminating, server_time};
-pub use builder::LeaseLockServiceBuilder;
-pub use error::ConnectError;
+pub use builder::{ConnectError, LeaseLockServiceBuilder};
 pub(crate) use name::{Naming, is_namespace, lease_name, prefix_of};
 pub(crate) use permissions::Access;
 pub use service::LeaseLockService;

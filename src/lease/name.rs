@@ -12,7 +12,7 @@
 use data_encoding::BASE32_NOPAD;
 use sha2::{Digest, Sha256};
 
-use super::error::ConnectError;
+use super::builder::ConnectError;
 use crate::lock::InvalidInput;
 
 /// The longest name that is used as it is. A DNS label has up to 63 characters, and this leaves room for a controller's suffix.
