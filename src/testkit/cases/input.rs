@@ -1,13 +1,14 @@
-//! Names that a store may mix up.
+//! Names that a store or a wrapper may mix up.
 
 use crate::{
-    lock::{InstanceId, LockError},
+    lock::{InstanceId, LockError, Notes},
     testkit::contender::{Contender, long},
 };
 
 super::cases! { "Leasewarden":
     stream_names_are_compared_exactly,
     instance_ids_are_compared_exactly,
+    notes_refer_to_the_same_locks,
 }
 
 /// A service may refuse a name that it cannot store, but two names must never share a lock.
@@ -85,4 +86,19 @@ async fn instance_ids_are_compared_exactly(a: Contender, b: Contender) {
         other.acquires(long(), "a free lock").await;
         other.holds().await;
     }
+}
+
+/// A service that wraps another one passes on only what still fits it.
+async fn notes_refer_to_the_same_locks(a: Contender, _: Contender) {
+    // A service without notes keeps this rule.
+    let Some(Notes(inner)) = a.service().notes() else {
+        return;
+    };
+    a.acquires(long(), "a free lock").await;
+    let record = a.ask("record", || inner.record(&a.stream)).await;
+    assert!(
+        matches!(record, Ok(Some(_))),
+        "A holds a lock, but the service behind `notes` has none with that name: {record:?}. \
+         If your service changes the names of streams, do not forward `notes`"
+    );
 }

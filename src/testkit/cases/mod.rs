@@ -7,7 +7,6 @@ mod flowwarden;
 mod input;
 mod races;
 mod tokens;
-mod wrappers;
 
 use super::Case;
 
@@ -19,7 +18,6 @@ pub(super) static ALL: &[&[Case]] = &[
     tokens::CASES,
     changes::CASES,
     input::CASES,
-    wrappers::CASES,
 ];
 
 /// Lists the cases of a file with the contract that they come from.
