@@ -112,10 +112,8 @@ impl Checkpoint {
     pub(super) async fn update(&mut self, mut update: Document) -> Result<(), FollowError> {
         update.insert("$currentDate", doc! { "time": true });
         let update = self.collection.update_one(self.fence.clone(), update);
-        match within(WRITE_DEADLINE, update.session(&mut self.session))
-            .await?
-            .matched_count
-        {
+        let result = within(WRITE_DEADLINE, update.session(&mut self.session)).await?;
+        match result.matched_count {
             0 => Err(FollowError::Fenced),
             _ => Ok(()),
         }
@@ -124,9 +122,8 @@ impl Checkpoint {
     /// Whether the command line or a deletion, and not another follower, has caused a [`FollowError::Fenced`].
     pub(super) async fn is_unclaimed(&self) -> Result<bool, FollowError> {
         let claimed = doc! { "_id": self.fence.get("_id"), "session": { "$exists": true } };
-        Ok(within(WRITE_DEADLINE, self.collection.find_one(claimed))
-            .await?
-            .is_none())
+        let stored = within(WRITE_DEADLINE, self.collection.find_one(claimed)).await?;
+        Ok(stored.is_none())
     }
 
     /// The fields that say where this follower is.
@@ -195,16 +192,15 @@ impl Checkpoint {
     ) -> Result<(), FollowError> {
         self.save().await?;
         let mut error = doc! { "time": DateTime::now(), "message": message };
-        let known = [
-            ("after", self.saved.clone()),
-            ("event", event.map(|event| event.name().into())),
-            ("skipTo", skip_to.map(Bson::from)),
-        ];
-        error.extend(
-            known
-                .into_iter()
-                .filter_map(|(name, value)| Some((name.to_owned(), value?))),
-        );
+        if let Some(saved) = &self.saved {
+            error.insert("after", saved);
+        }
+        if let Some(event) = event {
+            error.insert("event", event.name());
+        }
+        if let Some(skip_to) = skip_to {
+            error.insert("skipTo", skip_to);
+        }
         self.update(doc! { "$set": { "lastError": error } }).await
     }
 

@@ -58,38 +58,13 @@ impl DeadLetters {
         let count = parts.last().map_or(0, |(part, _)| part + 1);
         // Write part 0 last. Readers find a letter by that part, so they never see an incomplete one.
         for (part, bytes) in parts.into_iter().rev() {
-            let mut letter = Document::new();
-            if part == 0 {
-                letter = doc! {
-                    "stream": stream,
-                    "time": DateTime::now(),
-                    "error": summarize(failure.error()),
-                    "attempts": i64::from(failure.attempt),
-                    "complete": failure.is_complete(),
-                    "parts": count,
-                };
-                letter.extend(
-                    event
-                        .operation()
-                        .map(|name| ("operationType".to_owned(), name.into())),
-                );
-                for field in ["ns", "documentKey"] {
-                    let fits = event
-                        .raw
-                        .get_document(field)
-                        .is_ok_and(|raw| raw.as_bytes().len() <= FIELD_MAX);
-                    if let Some(value) = event.document(field).filter(|_| fits) {
-                        letter.insert(field, value);
-                    }
-                }
-            }
-            letter.insert(
-                "event",
-                Binary {
-                    subtype: BinarySubtype::Generic,
-                    bytes: bytes.to_vec(),
-                },
-            );
+            let mut letter = if part == 0 {
+                header(failure, count)
+            } else {
+                Document::new()
+            };
+            let (subtype, bytes) = (BinarySubtype::Generic, bytes.to_vec());
+            letter.insert("event", Binary { subtype, bytes });
             let store = self
                 .collection
                 .replace_one(doc! { "_id": id(stream, event.position.data(), part) }, letter);
@@ -182,16 +157,36 @@ impl DeadLetters {
                 .find_one(doc! { "_id": id(stream, &letter.position, part) });
             let stored = within(WRITE_DEADLINE, find.projection(doc! { "event": true })).await?;
             // If a part is missing, the BSON has the wrong length. The parse error then becomes the letter's error.
-            bytes.extend(
-                stored
-                    .unwrap_or_default()
-                    .get_binary_generic("event")
-                    .into_iter()
-                    .flatten(),
-            );
+            if let Ok(part) = stored.unwrap_or_default().get_binary_generic("event") {
+                bytes.extend(part);
+            }
         }
         Ok(bytes)
     }
+}
+
+/// The fields that only part 0 of a letter has.
+fn header(failure: &Failure, parts: i32) -> Document {
+    let mut header = doc! {
+        "stream": failure.stream.as_str(),
+        "time": DateTime::now(),
+        "error": summarize(failure.error()),
+        "attempts": i64::from(failure.attempt),
+        "complete": failure.is_complete(),
+        "parts": parts,
+    };
+    if let Some(name) = failure.event.operation() {
+        header.insert("operationType", name);
+    }
+    for field in ["ns", "documentKey"] {
+        if let Ok(raw) = failure.event.raw.get_document(field)
+            && raw.as_bytes().len() <= FIELD_MAX
+            && let Some(value) = failure.event.document(field)
+        {
+            header.insert(field, value);
+        }
+    }
+    header
 }
 
 #[derive(serde::Deserialize)]
