@@ -34,7 +34,7 @@ pub(super) struct NoteLeases {
     naming: Naming,
     clock: Arc<dyn Clock>,
     seen: watch::Sender<Seen>,
-    pub(super) changes: watch::Sender<()>,
+    changes: watch::Sender<()>,
 }
 
 #[derive(Default)]
@@ -77,17 +77,16 @@ impl NoteLeases {
         // Clock skew does little harm here: a note seems too old only until its next write, or too young for at most `NOTE_LIFE`.
         let now = lease.date.unwrap_or_else(|| self.clock.wall());
         let written = lease.metadata.written.or(lease.renew_time());
-        let age = now.duration_since(written.unwrap_or(SystemTime::UNIX_EPOCH));
+        let age = match now.duration_since(written.unwrap_or(SystemTime::UNIX_EPOCH)) {
+            Ok(age) if !is_new => age,
+            _ => Duration::ZERO,
+        };
         let mut lease = lease.clone();
         let text = lease.metadata.annotations.others.remove(NOTE).unwrap_or_default();
         let new = Slot {
             lease,
             text: text.as_str().unwrap_or_default().into(),
-            age: if is_new {
-                Duration::ZERO
-            } else {
-                age.unwrap_or_default()
-            },
+            age,
             since: self.clock.now(),
         };
         self.seen.send_modify(|seen| match seen.slots.get_mut(&slot) {
@@ -112,26 +111,6 @@ impl NoteLeases {
     pub(super) async fn permitted(&self) {
         let mut seen = self.seen.subscribe();
         drop(seen.wait_for(|seen| seen.listed == Some(Ok(()))).await);
-    }
-
-    async fn read(&self, max_age: Duration) -> Result<Vec<StoredNote>, LockError> {
-        let mut seen = self.seen.subscribe();
-        let Ok(Ok(seen)) = timeout(LIST_TIMEOUT, seen.wait_for(|seen| seen.listed.is_some())).await else {
-            return Err(LockError::Unknown(
-                "the API server has not listed the Leases".to_owned(),
-            ));
-        };
-        if let Some(Err(message)) = &seen.listed {
-            return Err(LockError::ActionRequired(format!(
-                "missing permission: list and watch all leases.coordination.k8s.io of the namespace ({message})"
-            )));
-        }
-        let notes = seen.slots.iter().map(|(&slot, seen)| StoredNote {
-            slot,
-            age: seen.age(self.clock.now()),
-            text: Arc::clone(&seen.text),
-        });
-        Ok(notes.filter(|note| note.age <= max_age).collect())
     }
 
     async fn write(&self, api: &Api, slot: u32, writer: &str, text: &str) -> Result<bool, LockError> {
@@ -182,7 +161,23 @@ impl NoteLeases {
 #[async_trait]
 impl Backend for LeaseLockService {
     async fn read_notes(&self, max_age: Duration) -> Result<Vec<StoredNote>, LockError> {
-        self.notes.read(max_age).await
+        let mut seen = self.notes.seen.subscribe();
+        let Ok(Ok(seen)) = timeout(LIST_TIMEOUT, seen.wait_for(|seen| seen.listed.is_some())).await else {
+            return Err(LockError::Unknown(
+                "the API server has not listed the Leases".to_owned(),
+            ));
+        };
+        if let Some(Err(message)) = &seen.listed {
+            return Err(LockError::ActionRequired(format!(
+                "missing permission: list and watch all leases.coordination.k8s.io of the namespace ({message})"
+            )));
+        }
+        let notes = seen.slots.iter().map(|(&slot, seen)| StoredNote {
+            slot,
+            age: seen.age(self.clock.now()),
+            text: Arc::clone(&seen.text),
+        });
+        Ok(notes.filter(|note| note.age <= max_age).collect())
     }
 
     async fn write_note(&self, slot: u32, writer: &str, text: &str) -> Result<bool, LockError> {
