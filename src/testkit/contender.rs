@@ -46,7 +46,8 @@ pub(super) struct Contender {
     pub(super) stream: StreamName,
     process: usize,
     contract: Arc<Contract>,
-    skipped: Arc<OnceLock<&'static str>>,
+    /// Why the case cannot be run. All contenders of a case share this.
+    pub(super) skipped: Arc<OnceLock<&'static str>>,
 }
 
 impl fmt::Display for Contender {
@@ -57,7 +58,7 @@ impl fmt::Display for Contender {
 
 impl Contender {
     /// A, on a stream that nobody has used.
-    pub(super) fn new(contract: Arc<Contract>, skipped: Arc<OnceLock<&'static str>>) -> Self {
+    pub(super) fn new(contract: Arc<Contract>) -> Self {
         let stream = format!("testkit-{}", uuid::Uuid::new_v4().simple());
         Self {
             name: "A".to_owned(),
@@ -65,7 +66,7 @@ impl Contender {
             stream: StreamName::new(stream).expect("the kit's names are valid"),
             process: 0,
             contract,
-            skipped,
+            skipped: Arc::default(),
         }
     }
 

@@ -32,11 +32,7 @@ mod cases;
 mod contender;
 mod report;
 
-use std::{
-    fmt,
-    sync::{Arc, OnceLock},
-    time::Duration,
-};
+use std::{fmt, sync::Arc, time::Duration};
 
 use futures_util::{StreamExt, future::BoxFuture, stream};
 use tokio::time::timeout;
@@ -134,12 +130,14 @@ impl Contract {
 
 impl Case {
     async fn run(&self, contract: &Arc<Contract>) -> CaseResult {
-        let skipped = Arc::new(OnceLock::new());
-        let a = Contender::new(Arc::clone(contract), Arc::clone(&skipped));
-        let b = a.another("B");
+        let a = Contender::new(Arc::clone(contract));
+        let test = (self.test)(a.clone(), a.another("B"));
         // Runs in a task of its own, so that a failed assertion ends only this case.
-        let verdict = match tokio::spawn(timeout(CASE_LIMIT, (self.test)(a, b))).await {
-            Ok(Ok(())) => skipped.get().map_or(Verdict::Passed, |why| Verdict::Skipped(why)),
+        let verdict = match tokio::spawn(timeout(CASE_LIMIT, test)).await {
+            Ok(Ok(())) => a
+                .skipped
+                .get()
+                .map_or(Verdict::Passed, |why| Verdict::Skipped(why)),
             Ok(Err(_)) => Verdict::Failed(format!(
                 "it did not end within {CASE_LIMIT:?}. If the service uses a manual clock, pass it to `Contract::clock`"
             )),
