@@ -46,20 +46,11 @@ const NO_LEADER: &str = "found no leader. If your program leads, check that it u
 #[command(verbatim_doc_comment)]
 pub(crate) struct Args {
     /// The stream to show. Default: all streams.
-    #[arg(value_name = "STREAM")]
+    #[arg(value_name = "STREAM", conflicts_with_all = ["all_namespaces", "labels"])]
     stream: Option<StreamName>,
 
-    /// Show the streams of all namespaces.
-    #[arg(long, short = 'A', conflicts_with = "stream")]
-    all_namespaces: bool,
-
-    /// Also show the elections of other tools, such as the scheduler and most operators. Node heartbeats are left out.
-    #[arg(long)]
-    all_leases: bool,
-
-    /// Show only streams whose Leases have these labels, such as team=shop.
-    #[arg(long, short = 'l', value_name = "LABELS", conflicts_with = "stream")]
-    selector: Option<String>,
+    #[command(flatten)]
+    selection: Selection,
 
     /// The output format. table shortens names and omits columns to fit your terminal. wide never does, and has more columns. On
     /// Kubernetes, json and yaml show ChangeStreamLeader objects, and name prints the names of the Leases, for use with kubectl.
@@ -75,14 +66,11 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
-    let everywhere = args.all_namespaces;
+    let everywhere = args.selection.all_namespaces;
     let is_named = args.stream.is_some();
     let selection = Selection {
         stream: args.stream,
-        all_namespaces: everywhere,
-        all_leases: args.all_leases,
-        labels: args.selector,
-        renewals: false,
+        ..args.selection
     };
     let streams = args.store.selected(&selection).await?;
     let leases = streams.leases();

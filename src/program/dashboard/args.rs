@@ -1,6 +1,6 @@
 //! The arguments of `leasewarden dashboard`.
 
-use crate::program::{http::Address, options::store::Store};
+use crate::program::{http::Address, observe::Selection, options::store::Store};
 
 /// Show who leads each stream, on a live page in your browser.
 ///
@@ -22,17 +22,8 @@ pub(crate) struct Args {
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:7080")]
     pub(crate) listen: Address,
 
-    /// Show the streams of all namespaces.
-    #[arg(long, short = 'A')]
-    pub(crate) all_namespaces: bool,
-
-    /// Also show the elections of other tools, such as the scheduler and most operators. Node heartbeats are left out.
-    #[arg(long)]
-    pub(crate) all_leases: bool,
-
-    /// Show only streams whose Leases have these labels, such as team=shop.
-    #[arg(long, short = 'l', value_name = "LABELS")]
-    pub(crate) selector: Option<String>,
+    #[command(flatten)]
+    pub(crate) selection: Selection,
 
     #[command(flatten)]
     pub(crate) store: Store,

@@ -33,15 +33,12 @@ pub(crate) fn run(args: &Args, is_plugin: bool) -> anyhow::Result<()> {
     // The page gets a thread of its own, so that it still answers while a long list is read.
     block_on_threads(async {
         let selection = Selection {
-            all_namespaces: args.all_namespaces,
-            all_leases: args.all_leases,
-            labels: args.selector.clone(),
             renewals: true,
-            ..Selection::default()
+            ..args.selection.clone()
         };
         let streams = args.store.selected(&selection).await?;
         let (title, options) = match streams.leases() {
-            Some(_) if args.all_namespaces => cluster(args, "all namespaces"),
+            Some(_) if selection.all_namespaces => cluster(args, "all namespaces"),
             Some(leases) => cluster(args, &format!("namespace {}", leases.namespace)),
             None => other_store(&args.store),
         };
@@ -81,7 +78,7 @@ fn cluster(args: &Args, scope: &str) -> (String, Vec<String>) {
     let title = [
         context.or(Some("Kubernetes")),
         Some(scope),
-        args.selector.as_deref(),
+        args.selection.labels.as_deref(),
     ];
     let options = [
         // If `LEASEWARDEN_STORE` is set, name the store explicitly. Otherwise that variable would choose the store of a copied command.

@@ -20,17 +20,23 @@ use crate::{
 /// How far the time of another replica of the operator may be ahead of ours. The clocks of API servers differ too.
 const CLOCK_SKEW: Duration = Duration::from_secs(5);
 
-/// Which streams to read. The default is all of the store, or of the namespace.
-#[derive(Default)]
+/// Which streams to read. The default is all of the store, or of the namespace. The options of the command line are only for Leases.
+#[derive(Debug, Clone, Default, clap::Args)]
+#[group(skip)]
 pub(crate) struct Selection {
+    #[arg(skip)]
     pub(crate) stream: Option<StreamName>,
-    /// Only for Leases.
+    /// Show the streams of all namespaces.
+    #[arg(long, short = 'A')]
     pub(crate) all_namespaces: bool,
-    /// Whether to add the elections of other tools. Only for Leases.
+    /// Also show the elections of other tools, such as the scheduler and most operators. Node heartbeats are left out.
+    #[arg(long)]
     pub(crate) all_leases: bool,
-    /// A label selector. Only for Leases.
+    /// Show only streams whose Leases have these labels, such as team=shop.
+    #[arg(long = "selector", short = 'l', value_name = "LABELS")]
     pub(crate) labels: Option<String>,
     /// Whether a watch also reports renewals.
+    #[arg(skip)]
     pub(crate) renewals: bool,
 }
 
