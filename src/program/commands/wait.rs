@@ -3,6 +3,7 @@
 use std::{str::FromStr, time::Duration};
 
 use anyhow::bail;
+use clap::ValueEnum;
 use tokio::time::{Instant, sleep};
 
 use crate::{
@@ -74,11 +75,9 @@ impl FromStr for Goal {
             ("free", "") => Ok(Self::Free),
             ("holder", name) if !name.is_empty() => Ok(Self::HeldBy(name.to_owned())),
             ("working", "") => Ok(Self::State(StreamState::Leading)),
-            ("state", name) => StreamState::ALL
-                .into_iter()
-                .find(|state| state.to_string().eq_ignore_ascii_case(name))
+            ("state", name) => StreamState::from_str(name, true)
                 .map(Self::State)
-                .ok_or_else(|| format!("use one of the states {:?}", StreamState::ALL)),
+                .map_err(|_| format!("use one of the states {:?}", StreamState::value_variants())),
             _ => Err("use working, held, free, holder=NAME, or state=STATE".to_owned()),
         }
     }

@@ -18,7 +18,8 @@ const SILENCE_MIN: Duration = Duration::from_secs(3);
 const ABANDONED_AFTER: SignedDuration = SignedDuration::from_hours(1);
 
 /// The state of a stream. If several apply, the first one wins. Users read these names in a status, so they must never change.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
+#[value(rename_all = "verbatim")]
 pub(crate) enum StreamState {
     Paused,
     /// The leader has missed its renewals, but the lock has not expired yet.
@@ -30,17 +31,6 @@ pub(crate) enum StreamState {
     /// The last work finished. A stream that nobody has declared is also idle if its work was stopped or its Lease was abandoned.
     Idle,
     NoLeader,
-}
-
-impl StreamState {
-    pub(crate) const ALL: [Self; 6] = [
-        Self::Paused,
-        Self::Overdue,
-        Self::Failing,
-        Self::Leading,
-        Self::Idle,
-        Self::NoLeader,
-    ];
 }
 
 impl fmt::Display for StreamState {
