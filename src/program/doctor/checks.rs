@@ -16,18 +16,17 @@ use super::{
     Args, leases,
     permissions::{GROUP, Permissions, covers},
     records,
-    timing::{self, clock_difference, unreachable},
+    timing::{clock_difference, latency, unreachable},
 };
 use crate::{
     Ttl, cluster,
     crd::ChangeStreamLeader,
-    lock::Holder,
     program::{
         admin::{
             Finding::{self, Fine, Fix, Hint},
             HIDDEN,
         },
-        observe::{LeaseReader, explain, get_if_exists, lease::ObservedLease},
+        observe::{LeaseReader, explain, lease::ObservedLease},
         print::step,
         usage::usage,
     },
@@ -86,7 +85,11 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<bool> {
         (ttl, _) => ttl,
     };
     let ttl = ttl.unwrap_or(Ttl::DEFAULT);
-    report(vec![clock(streams.now()), latency(&streams, ttl).await])?;
+    // A 403 counts as a reply, because programs need no permission for this Lease.
+    let request = async || streams.lease_if_allowed(OPERATOR).await.map(drop);
+    let clock = clock(streams.now());
+    let latency = latency("the API server", UNREACHABLE, ttl, request).await;
+    report(vec![clock, latency])?;
     let permissions = Permissions {
         user: cluster::client(&config)?,
         streams: &streams,
@@ -128,11 +131,8 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<bool> {
 
 /// The TTL of the Lease's present or last leader. A pause and a minimum hold overwrite it. Other checks report a Lease that cannot be read.
 async fn ttl_of(streams: &LeaseReader, lease: &str) -> Option<Ttl> {
-    let lock = get_if_exists(&streams.api::<ObservedLease>(false), lease)
-        .await
-        .ok()??
-        .lock;
-    let has_led = !Holder::of(&lock.term.as_ref()?.holder).is_pause() && !lock.may_be_minimum_hold();
+    let lock = streams.lease_if_allowed(lease).await.ok()??.lock;
+    let has_led = lock.term.as_ref()?.pause().is_none() && !lock.may_be_minimum_hold();
     Ttl::new(lock.ttl.filter(|_| has_led)?).ok()
 }
 
@@ -162,16 +162,6 @@ fn clock(server: Timestamp) -> Finding {
         "the clock of this machine is {difference} that of the API server. Locks stay safe, but a program that starts here may \
          wait for a whole TTL before it takes over from a crashed leader. Synchronize the clock, for example with chrony"
     ))
-}
-
-async fn latency(streams: &LeaseReader, ttl: Ttl) -> Finding {
-    let request = async || match get_if_exists(&streams.api::<ObservedLease>(false), OPERATOR).await {
-        Ok(_) => Ok(()),
-        // A 403 counts as a reply, because programs need no permission for this Lease.
-        Err(kube::Error::Api(status)) if status.code == 403 => Ok(()),
-        Err(error) => Err(explain(error)),
-    };
-    timing::latency("the API server", UNREACHABLE, ttl, request).await
 }
 
 async fn operator(streams: &LeaseReader) -> kube::Result<Vec<Finding>> {

@@ -37,13 +37,7 @@ pub(super) async fn check(
     if let Some(only) = only {
         let name = streams.lease_name(only);
         if leases.is_empty() {
-            rows.push(ObservedStream::of_lease(
-                only.as_str(),
-                &streams.namespace,
-                &name,
-                None,
-                now,
-            ));
+            rows.push(streams.named(only, None));
         }
         // Ignore an error here. The check of the operator reports why the ChangeStreamLeaders cannot be read.
         let declared = streams.declared(false, Some(only)).await.unwrap_or_default();

@@ -70,15 +70,9 @@ impl LeaseReader {
     pub(crate) async fn following(mut self, stream: Option<&StreamName>) -> Result<Self, LockError> {
         let stream = stream.filter(|stream| self.naming.has_exact_twin(stream.as_str()));
         let Some(stream) = stream else { return Ok(self) };
-        let leases = self.api::<ObservedLease>(false);
-        let read = async |name: &str| match get_if_exists(&leases, name).await {
-            // Treat a forbidden Lease as missing, because a Role may allow only one of the two names.
-            Err(kube::Error::Api(status)) if status.code == 403 => Ok(None),
-            found => found.map_err(explain),
-        };
-        let exact = read(stream.as_str()).await?;
+        let exact = self.lease_if_allowed(stream.as_str()).await?;
         if let Some(exact) = exact.filter(|lease| lease.named_stream.as_deref() == Some(stream.as_str())) {
-            let derived = read(&self.lease_name(stream)).await?;
+            let derived = self.lease_if_allowed(&self.lease_name(stream)).await?;
             let is_held = |lease: &ObservedLease| !matches!(lease.lock.phase(self.now()), Phase::Free(_));
             if derived.is_none_or(|derived| {
                 !is_held(&derived) && (is_held(&exact) || exact.version > derived.version)
@@ -145,16 +139,23 @@ impl LeaseReader {
         }
     }
 
+    /// Reads a Lease. A forbidden one counts as missing, because a Role may allow only some names.
+    pub(crate) async fn lease_if_allowed(&self, name: &str) -> Result<Option<ObservedLease>, LockError> {
+        match get_if_exists(&self.api(false), name).await {
+            Err(kube::Error::Api(status)) if status.code == 403 => Ok(None),
+            found => found.map_err(explain),
+        }
+    }
+
     pub(crate) async fn get(&self, stream: &StreamName) -> Result<ObservedStream, LockError> {
+        let lease = get_if_exists(&self.api(false), &self.lease_name(stream)).await;
+        Ok(self.named(stream, lease.map_err(explain)?.map(Arc::new)))
+    }
+
+    /// The stream of this name in our namespace. `lease` is `None` if it has none.
+    pub(crate) fn named(&self, stream: &StreamName, lease: Option<Arc<ObservedLease>>) -> ObservedStream {
         let name = self.lease_name(stream);
-        let lease = get_if_exists(&self.api(false), &name).await.map_err(explain)?;
-        Ok(ObservedStream::of_lease(
-            stream.as_str(),
-            &self.namespace,
-            &name,
-            lease.map(Arc::new),
-            self.now(),
-        ))
+        ObservedStream::of_lease(stream.as_str(), &self.namespace, &name, lease, self.now())
     }
 
     /// Fails if nobody has ever asked for the lock of this stream.
