@@ -14,13 +14,14 @@ use kube::{
 
 use super::{
     Args, leases,
-    permissions::{GROUP, Permissions, covers},
+    permissions::{self, GROUP, covers},
     records,
     timing::{clock_difference, latency, unreachable},
 };
 use crate::{
     Ttl, cluster,
     crd::ChangeStreamLeader,
+    lease::Access,
     program::{
         admin::{
             Finding::{self, Fine, Fix, Hint},
@@ -90,18 +91,18 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<bool> {
     let clock = clock(streams.now());
     let latency = latency("the API server", UNREACHABLE, ttl, request).await;
     report(vec![clock, latency])?;
-    let permissions = Permissions {
-        user: cluster::client(&config)?,
-        streams: &streams,
+    let access = Access {
+        user: &cluster::client(&config)?,
+        namespace: &streams.namespace,
     };
-    if let Some(problem) = permissions.namespace_problem().await {
+    if let Some(problem) = permissions::namespace_problem(&streams, &access).await {
         report(vec![Fix(problem)])?;
         return Ok(false);
     }
-    let listed = permissions.named_leases().await;
+    let listed = permissions::named_leases(&access).await;
     let is_limited = !listed.is_empty();
     let names = lease.map_or(listed, |name| vec![name]);
-    report(permissions.check(&names).await)?;
+    report(permissions::check(&access, &names).await)?;
     if is_limited {
         let text =
             "this Role lists Leases by name, so leaders with it cannot be paused, transferred or spread";

@@ -7,7 +7,7 @@ use k8s_openapi::{
     api::{authorization::v1::SelfSubjectRulesReview, coordination::v1::Lease},
     apimachinery::pkg::apis::meta::v1::MicroTime,
 };
-use kube::{Api, Client, api::PostParams};
+use kube::{Api, api::PostParams};
 
 use crate::{
     lease::{Access, protocol::wire::LABELS},
@@ -22,97 +22,82 @@ pub(super) const GROUP: &str = "coordination.k8s.io";
 /// The verbs to check on Leases. `judge` relies on the optional ones, `list` and `watch`, being last.
 const VERBS: [&str; 5] = ["get", "create", "update", "list", "watch"];
 
-pub(super) struct Permissions<'a> {
-    /// A client of the user to check.
-    pub(super) user: Client,
-    pub(super) streams: &'a LeaseReader,
+/// Why the namespace cannot have locks. A `ClusterRole` grants permissions even in a namespace that does not exist.
+pub(super) async fn namespace_problem(streams: &LeaseReader, access: &Access<'_>) -> Option<String> {
+    if let Some(problem) = streams.namespace_problem().await {
+        return Some(problem);
+    }
+    // Few programs may read namespaces, so also create a Lease in a dry run. That fails with 404 if the namespace is missing.
+    match dry_run(access, None).await {
+        Err(kube::Error::Api(status)) if status.code == 404 => {
+            Some(format!("{}. Choose another one with --namespace", status.message))
+        }
+        _ => None,
+    }
 }
 
-impl Permissions<'_> {
-    /// Why the namespace cannot have locks. A `ClusterRole` grants permissions even in a namespace that does not exist.
-    pub(super) async fn namespace_problem(&self) -> Option<String> {
-        if let Some(problem) = self.streams.namespace_problem().await {
-            return Some(problem);
-        }
-        // Few programs may read namespaces, so also create a Lease in a dry run. That fails with 404 if the namespace is missing.
-        match self.dry_run(None).await {
-            Err(kube::Error::Api(status)) if status.code == 404 => {
-                Some(format!("{}. Choose another one with --namespace", status.message))
-            }
-            _ => None,
-        }
+/// The only Leases that the user may update. Empty if the permissions do not depend on names, or if the API server does not tell.
+pub(super) async fn named_leases(access: &Access<'_>) -> Vec<String> {
+    if access.may("update", None).await.unwrap_or(true) {
+        return Vec::new();
     }
+    let mut review = SelfSubjectRulesReview::default();
+    review.spec.namespace = Some(access.namespace.to_owned());
+    let review = Api::all(access.user.clone())
+        .create(&PostParams::default(), &review)
+        .await;
+    let status = review.ok().and_then(|review| review.status).unwrap_or_default();
+    let rules = status.resource_rules.into_iter().filter(|rule| {
+        covers(rule.api_groups.as_ref(), &[GROUP])
+            && covers(rule.resources.as_ref(), &["leases"])
+            && covers(Some(&rule.verbs), &["update"])
+    });
+    let names: BTreeSet<_> = rules
+        .flat_map(|rule| rule.resource_names.unwrap_or_default())
+        .collect();
+    names.into_iter().collect()
+}
 
-    /// The only Leases that the user may update. Empty if the permissions do not depend on names, or if the API server does not tell.
-    pub(super) async fn named_leases(&self) -> Vec<String> {
-        if self.access().may("update", None).await.unwrap_or(true) {
-            return Vec::new();
-        }
-        let mut review = SelfSubjectRulesReview::default();
-        review.spec.namespace = Some(self.streams.namespace.clone());
-        let review = Api::all(self.user.clone())
-            .create(&PostParams::default(), &review)
-            .await;
-        let status = review.ok().and_then(|review| review.status).unwrap_or_default();
-        let rules = status.resource_rules.into_iter().filter(|rule| {
-            covers(rule.api_groups.as_ref(), &[GROUP])
-                && covers(rule.resources.as_ref(), &["leases"])
-                && covers(Some(&rule.verbs), &["update"])
-        });
-        let names: BTreeSet<_> = rules
-            .flat_map(|rule| rule.resource_names.unwrap_or_default())
-            .collect();
-        names.into_iter().collect()
-    }
-
-    /// Checks each of these Leases. Without names, it checks the whole namespace.
-    pub(super) async fn check(&self, names: &[String]) -> Vec<Finding> {
-        let all = names.is_empty().then_some(None);
-        let mut findings = Vec::new();
-        for name in names.iter().map(|name| Some(name.as_str())).chain(all) {
-            let finding = match self.access().missing(&VERBS, name).await {
-                Ok(missing) => judge(&missing, &self.streams.namespace, name),
-                Err(error) => return vec![Fix(format!("cannot check the permissions: {}", explain(error)))],
-            };
-            let may_write = !finding.is_fix();
-            findings.push(finding);
-            if may_write && let Err(error) = self.dry_run(name).await {
-                findings.push(refused_write(error));
-            }
-        }
-        findings
-    }
-
-    /// Renews the Lease, or creates it if it is missing, in a dry run. A quota, a policy or a webhook may refuse what the permissions allow.
-    async fn dry_run(&self, name: Option<&str>) -> kube::Result<()> {
-        let leases = Api::<Lease>::namespaced(self.user.clone(), &self.streams.namespace);
-        let dry_run = PostParams {
-            dry_run: true,
-            ..PostParams::default()
+/// Checks each of these Leases. Without names, it checks the whole namespace.
+pub(super) async fn check(access: &Access<'_>, names: &[String]) -> Vec<Finding> {
+    let all = names.is_empty().then_some(None);
+    let mut findings = Vec::new();
+    for name in names.iter().map(|name| Some(name.as_str())).chain(all) {
+        let finding = match access.missing(&VERBS, name).await {
+            Ok(missing) => judge(&missing, access.namespace, name),
+            Err(error) => return vec![Fix(format!("cannot check the permissions: {}", explain(error)))],
         };
-        if let Some(name) = name
-            && let Some(mut lease) = get_if_exists(&leases, name).await?
-        {
-            lease.spec.get_or_insert_default().renew_time = Some(MicroTime(Timestamp::now()));
-            return unless_overtaken(leases.replace(name, &dry_run, &lease).await);
+        let may_write = !finding.is_fix();
+        findings.push(finding);
+        if may_write && let Err(error) = dry_run(access, name).await {
+            findings.push(refused_write(error));
         }
-        let mut lease = Lease::default();
-        lease.metadata.name = name.map(str::to_owned);
-        lease.metadata.generate_name = name.is_none().then(|| "leasewarden-doctor-".to_owned());
-        lease.metadata.labels = Some(
-            LABELS
-                .map(|(key, value)| (key.to_owned(), value.to_owned()))
-                .into(),
-        );
-        unless_overtaken(leases.create(&dry_run, &lease).await)
     }
+    findings
+}
 
-    fn access(&self) -> Access<'_> {
-        Access {
-            user: &self.user,
-            namespace: &self.streams.namespace,
-        }
+/// Renews the Lease, or creates it if it is missing, in a dry run. A quota, a policy or a webhook may refuse what the permissions allow.
+async fn dry_run(access: &Access<'_>, name: Option<&str>) -> kube::Result<()> {
+    let leases = Api::<Lease>::namespaced(access.user.clone(), access.namespace);
+    let dry_run = PostParams {
+        dry_run: true,
+        ..PostParams::default()
+    };
+    if let Some(name) = name
+        && let Some(mut lease) = get_if_exists(&leases, name).await?
+    {
+        lease.spec.get_or_insert_default().renew_time = Some(MicroTime(Timestamp::now()));
+        return unless_overtaken(leases.replace(name, &dry_run, &lease).await);
     }
+    let mut lease = Lease::default();
+    lease.metadata.name = name.map(str::to_owned);
+    lease.metadata.generate_name = name.is_none().then(|| "leasewarden-doctor-".to_owned());
+    lease.metadata.labels = Some(
+        LABELS
+            .map(|(key, value)| (key.to_owned(), value.to_owned()))
+            .into(),
+    );
+    unless_overtaken(leases.create(&dry_run, &lease).await)
 }
 
 /// Whether a list in a rule has one of these names, or a wildcard.
