@@ -6,7 +6,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use jiff::Timestamp;
 use kube::{ResourceExt, api::ListParams};
 
-use super::{crash_takeover, pauses, timing::long_hold, unknown, work};
+use super::{conditions, timing::long_hold, unknown, work};
 use crate::{
     StreamName,
     lease::protocol::wire::{Component, LABEL_SELECTOR},
@@ -59,8 +59,8 @@ pub(super) async fn check(
             }
         }
     }
-    let of_crash_takeover = crash_takeover::check(streams, &leases).await;
-    let of_pauses = pauses::check(streams, only).await;
+    let of_crash_takeover = conditions::crash_takeover(streams, &leases).await;
+    let of_pauses = conditions::pauses(streams, only).await;
     leases
         .iter()
         .filter_map(|lease| stuck(lease, now))

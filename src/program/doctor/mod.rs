@@ -2,9 +2,8 @@
 
 mod args;
 mod checks;
-mod crash_takeover;
+mod conditions;
 mod leases;
-mod pauses;
 mod permissions;
 mod records;
 mod timing;

@@ -1,4 +1,4 @@
-//! Checks that the leader has asked for crash takeover, which its Lease shows, and that the operator offers it, which a condition shows.
+//! Checks what only the operator's conditions show: whether it offers crash takeover, and whether it can carry out `spec.paused`.
 
 use std::{
     borrow::Borrow,
@@ -8,7 +8,8 @@ use std::{
 use kube::{ResourceExt, api::ListParams};
 
 use crate::{
-    crd::{CRASH_TAKEOVER, ChangeStreamLeader},
+    StreamName,
+    crd::{CRASH_TAKEOVER, ChangeStreamLeader, READY},
     program::{
         admin::Finding::{self, Fine, Hint},
         observe::{
@@ -24,8 +25,9 @@ use crate::{
 /// How many streams a finding names.
 const NAMES: usize = 3;
 
-/// Checks the streams that have a leader, and are in no minimum hold. Those with the same result share a finding.
-pub(super) async fn check(streams: &LeaseReader, leases: &[ObservedLease]) -> Vec<Finding> {
+/// Checks that each leader has asked for crash takeover, which its Lease shows, and that the operator offers it. Streams in a minimum hold
+/// are left out. Those with the same result share a finding.
+pub(super) async fn crash_takeover(streams: &LeaseReader, leases: &[ObservedLease]) -> Vec<Finding> {
     let held: Vec<_> = leases
         .iter()
         .filter(|lease| !lease.is_hidden && lease.lock.end(streams.now()).is_none())
@@ -68,14 +70,6 @@ pub(super) async fn check(streams: &LeaseReader, leases: &[ObservedLease]) -> Ve
     findings.collect()
 }
 
-/// The first names, and how many follow.
-pub(super) fn first_few(names: &[impl Borrow<str>]) -> String {
-    match names.split_at_checked(NAMES) {
-        Some((first, rest @ [_, ..])) => format!("{} and {} more", first.join(", "), rest.len()),
-        _ => names.join(", "),
-    }
-}
-
 /// Returns the message of the operator's condition if crash takeover is in effect, or else what is missing.
 fn judge(lease: &ObservedLease, operator: Option<&Condition>) -> Result<String, String> {
     let mut missing = Vec::new();
@@ -100,4 +94,34 @@ fn judge(lease: &ObservedLease, operator: Option<&Condition>) -> Result<String, 
         Some(_) => missing.push("The operator has not seen this leader yet"),
     }
     Err(missing.join(". "))
+}
+
+/// Reports each `spec.paused` that the operator cannot begin or end, for the stream that the user has named, or else for all. Those with the
+/// same message share a finding.
+pub(super) async fn pauses(streams: &LeaseReader, only: Option<&StreamName>) -> Vec<Finding> {
+    let objects = streams.api::<ChangeStreamLeader>(false);
+    let params = only.map_or_default(|only| resource::of_stream(only.as_str()));
+    // Ignore an error here. The check of the operator reports why the ChangeStreamLeaders cannot be read.
+    let objects = objects.list(&params).await.into_iter().flatten();
+    let mut problems = BTreeMap::<_, Vec<_>>::new();
+    for ChangeStreamLeader { spec, status, .. } in objects {
+        if let Some(ready) = status.and_then(|status| resource::condition(&status, READY))
+            && matches!(
+                ready.reason,
+                Some(Reason::PauseNotEnabled | Reason::RequestRefused | Reason::LeaderDoesNotStop)
+            )
+        {
+            problems.entry(ready.message).or_default().push(spec.stream_name);
+        }
+    }
+    let finding = |(message, names): (_, Vec<_>)| Hint(format!("{}: {message}", first_few(&names)));
+    problems.into_iter().map(finding).collect()
+}
+
+/// The first names, and how many follow.
+fn first_few(names: &[impl Borrow<str>]) -> String {
+    match names.split_at_checked(NAMES) {
+        Some((first, rest @ [_, ..])) => format!("{} and {} more", first.join(", "), rest.len()),
+        _ => names.join(", "),
+    }
 }
