@@ -6,8 +6,7 @@
 //! | `observation` | what one read of a store says about a lock, and its [`Phase`](crate::lock::Phase) |
 //! | `timeline` | **decides who leads, who led, and how each leadership ended** |
 //! | `conditions` | **decides the conditions of a stream on Kubernetes**, and names their reasons |
-//! | `state` | **decides whether the work gets done**: the one state of a stream, and why |
-//! | `skips` | decides whether a follower has skipped events lately |
+//! | `state` | **decides whether the work gets done**: the one state of a stream, why, and whether it has skipped events lately |
 //! | `stream` | [`ObservedStream`]: a stream with all that |
 //! | `resource` | writes a stream as a `ChangeStreamLeader`, and reads it back |
 //! | `standbys` | reads the standbys from the notes of replicas |
@@ -39,7 +38,6 @@ pub(crate) mod observation;
 mod reader;
 mod records;
 pub(crate) mod resource;
-mod skips;
 mod standbys;
 pub(crate) mod state;
 mod stream;

@@ -10,12 +10,17 @@ use super::{
     observation::{Observation, escaped_holder},
     stream::ObservedStream,
 };
-use crate::lock::{Outcome, Phase, Vacancy, WorkRecord};
+use crate::{
+    lock::{Outcome, Phase, Skips, Vacancy, WorkRecord},
+    support::{shell::quote, text::shorten},
+};
 
 /// A leader is overdue only after at least this long without a renewal, because observers know the store's time only to a second.
 const SILENCE_MIN: Duration = Duration::from_secs(3);
 /// Uninstalling a controller leaves its Lease behind. This long after its expiry, a new leader is no longer expected.
 const ABANDONED_AFTER: SignedDuration = SignedDuration::from_hours(1);
+/// A stream shows its skipped events, and alerts about them, for this long after the last skip.
+const SKIPS_SHOWN: SignedDuration = SignedDuration::from_mins(15);
 
 /// The state of a stream. If several apply, the first one wins. Users read these names in a status, so they must never change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
@@ -52,6 +57,16 @@ impl Observation {
 
     pub(crate) fn is_overdue(&self, now: Timestamp) -> bool {
         self.overdue_at().is_some_and(|at| at <= now) && !self.has_expired(now)
+    }
+}
+
+impl Skips {
+    fn last(self) -> Timestamp {
+        Timestamp::from_second(self.last_at).unwrap_or_default()
+    }
+
+    pub(crate) fn are_recent(self, now: Timestamp) -> bool {
+        now.duration_since(self.last()) < SKIPS_SHOWN
     }
 }
 
@@ -107,6 +122,27 @@ impl ObservedStream {
             },
         };
         (state, why.to_owned())
+    }
+
+    /// Skips never change the state, because some users skip on purpose.
+    pub(crate) fn recent_skips(&self, now: Timestamp) -> Option<Skips> {
+        self.work.as_ref()?.skips.filter(|skips| skips.are_recent(now))
+    }
+
+    /// The text about recent skips for the column WHY, or an empty string. Without `shows_count`, renewals do not change it.
+    pub(super) fn skips_note(&self, now: Timestamp, shows_count: bool) -> String {
+        let Some(skips) = self.recent_skips(now) else {
+            return String::new();
+        };
+        let events = match skips.total() {
+            _ if !shows_count => format!("events in the last {} minutes", SKIPS_SHOWN.as_mins()),
+            1 => format!("1 event, at {}", skips.last()),
+            total => format!("{total} events so far, the last at {}", skips.last()),
+        };
+        let stream = quote(&shorten(&self.name, 200));
+        format!(
+            " Skipped {events}. `leasewarden checkpoint {stream}` shows the last error and the dead letters."
+        )
     }
 
     /// The state of a stream that has neither a leader nor a failure.
