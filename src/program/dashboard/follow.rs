@@ -1,16 +1,19 @@
 //! Keeps the board up to date. After a failure it lists all streams again, because the operator may have seen leaders in the meantime.
 
-use std::time::{Duration, Instant};
+use std::{
+    convert::Infallible,
+    time::{Duration, Instant},
+};
 
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::api::ListParams;
 use tokio::{sync::watch::Sender, time::sleep};
 
-use super::{board::Board, declared};
+use super::board::Board;
 use crate::{
     LockError,
     program::{
-        observe::{ObservedStream, Reader, Selection, explain},
+        observe::{LeaseReader, ObservedStream, Reader, Selection, explain},
         print::note,
     },
     support::backoff::backoff,
@@ -21,6 +24,14 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(3);
 /// The pauses after a failure. They are short, because somebody is waiting for the page.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_secs(5);
+
+const DECLARED_INTERVAL: Duration = Duration::from_secs(3);
+/// Retry slowly, because the CRD may not be installed, or the user may not read it. The page's notice about the history says so.
+const DECLARED_RETRY: Duration = Duration::from_secs(30);
+/// The pause is this many times as long as the list took, so that thousands of objects are not listed all the time.
+const DECLARED_REST: u32 = 20;
+/// The longest pause, so that one slow reply does not hide new declarations for minutes.
+const DECLARED_INTERVAL_MAX: Duration = Duration::from_secs(60);
 
 /// Returns only if the first read needs a person, for example to grant a permission.
 pub(super) async fn follow(streams: &Reader, selection: &Selection, board: &Sender<Board>) -> LockError {
@@ -94,6 +105,27 @@ async fn list_and_watch(
     };
     tokio::select! {
         result = watch => result,
-        never = declared::follow(leases, selection, board) => match never {},
+        never = follow_declared(leases, selection, board) => match never {},
+    }
+}
+
+/// Reads which streams are declared. Such a stream should have a leader, so the page lists it even before it has a Lease.
+async fn follow_declared(leases: &LeaseReader, selection: &Selection, board: &Sender<Board>) -> Infallible {
+    loop {
+        let begun = Instant::now();
+        let pause = match leases.declared(selection.all_namespaces, None).await {
+            Ok(declared) => {
+                // Add streams without a Lease only if there is no selector, because a selector matches the labels of Leases.
+                board.send_modify(|board| board.declare(declared, selection.labels.is_none()));
+                (begun.elapsed() * DECLARED_REST).clamp(DECLARED_INTERVAL, DECLARED_INTERVAL_MAX)
+            }
+            // The declarations have gone with the CRD.
+            Err(kube::Error::Api(status)) if status.code == 404 => {
+                board.send_modify(|board| board.declare(Vec::new(), false));
+                DECLARED_RETRY
+            }
+            Err(_) => DECLARED_RETRY,
+        };
+        sleep(pause).await;
     }
 }

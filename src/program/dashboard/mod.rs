@@ -7,8 +7,7 @@
 //! |---|---|
 //! | `args` | the arguments, and the help |
 //! | `start` | starts the server, and names the store |
-//! | `follow` | reads the store, and starts again after a failure |
-//! | `declared` | reads which streams are declared |
+//! | `follow` | reads the store and the declared streams, and starts again after a failure |
 //! | `board` | remembers all streams, and how old that knowledge is |
 //! | `entry` | one stream, with all leaders that were seen |
 //! | `attention` | **decides which streams come first**. Their states come from `observe` |
@@ -21,7 +20,6 @@ mod args;
 mod attention;
 mod board;
 mod commands;
-mod declared;
 mod entry;
 mod follow;
 mod routes;
