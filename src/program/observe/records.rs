@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use jiff::Timestamp;
-use tokio::time::sleep;
+use tokio::{sync::OnceCell, time::sleep};
 
 use super::{
     observation::{Observation, timestamp},
@@ -62,16 +62,14 @@ async fn read_all(
         .collect())
 }
 
-/// The locks that are shown, and the traces of those that have just ended and are not.
-struct Poll {
-    shown: BTreeMap<StreamName, Observation>,
-    traces: BTreeMap<String, Observation>,
-}
-
-/// Reads all locks, and then again each whose leader has vanished. Redis may still know how that leader ended, and a list of MongoDB can
-/// miss a lock that changes hands meanwhile.
-async fn poll(store: &dyn Admin, selection: &Selection, known: &[ObservedStream]) -> Result<Poll, LockError> {
-    let (mut shown, mut traces) = (read_all(store, selection).await?, BTreeMap::new());
+/// Reads each lock again whose leader has vanished from `shown`. Redis may still know how that leader ended, and a list of MongoDB can miss
+/// a lock that changes hands meanwhile. Adds to `shown` what it has missed, and returns the traces of the locks that have just ended.
+async fn read_vanished(
+    store: &dyn Admin,
+    known: &[ObservedStream],
+    shown: &mut BTreeMap<StreamName, Observation>,
+) -> Result<BTreeMap<String, Observation>, LockError> {
+    let mut traces = BTreeMap::new();
     let led = known.iter().filter(|stream| stream.leader().is_some());
     let vanished: Vec<_> = led
         .flat_map(|stream| StreamName::new(&stream.name))
@@ -89,7 +87,7 @@ async fn poll(store: &dyn Admin, selection: &Selection, known: &[ObservedStream]
             traces.insert(name.to_string(), Observation::of_record(lock));
         }
     }
-    Ok(Poll { shown, traces })
+    Ok(traces)
 }
 
 pub(super) async fn watch<E>(
@@ -101,27 +99,23 @@ pub(super) async fn watch<E>(
     let mut failures = 0;
     loop {
         sleep(POLL_INTERVAL).await;
-        match poll(store, selection, &known).await {
-            Ok(poll) => {
-                report(Ok(changes(store, &mut known, poll, selection.renewals).await)).await?;
-                failures = 0;
-            }
-            Err(error) => {
-                report(Err(error)).await?;
-                failures += 1;
-                sleep(backoff(POLL_INTERVAL, LONGEST_PAUSE, failures)).await;
-            }
+        let changed = poll(store, selection, &mut known).await;
+        failures = if changed.is_ok() { 0 } else { failures + 1 };
+        report(changed).await?;
+        if failures > 0 {
+            sleep(backoff(POLL_INTERVAL, LONGEST_PAUSE, failures)).await;
         }
     }
 }
 
 /// Brings `known` up to date, and returns what has changed.
-async fn changes(
+async fn poll(
     store: &dyn Admin,
+    selection: &Selection,
     known: &mut Vec<ObservedStream>,
-    Poll { shown, mut traces }: Poll,
-    renewals: bool,
-) -> Vec<ObservedStream> {
+) -> Result<Vec<ObservedStream>, LockError> {
+    let mut shown = read_all(store, selection).await?;
+    let mut traces = read_vanished(store, known, &mut shown).await?;
     let news = |stream: &ObservedStream| {
         (
             stream.holder().map(str::to_owned),
@@ -130,11 +124,11 @@ async fn changes(
             stream.state_without_skips(Timestamp::MIN),
             // Use this machine's clock, because reading the store's time would cost a request.
             stream.recent_skips(Timestamp::now()).is_some(),
-            stream.expires_at.filter(|_| renewals),
+            stream.expires_at.filter(|_| selection.renewals),
         )
     };
     // Only the end of a leadership needs the store's time, which costs a request.
-    let mut time = None;
+    let time = OnceCell::new();
     let mut observe = async |stream: &mut ObservedStream, seen: Observation| {
         let before = news(stream);
         for mut seen in traces.remove(&stream.name).into_iter().chain([seen]) {
@@ -142,10 +136,7 @@ async fn changes(
                 if seen.is_being_acquired() {
                     return false;
                 }
-                let polled = match time {
-                    Some(time) => time,
-                    None => *time.insert(now(store).await),
-                };
+                let polled = *time.get_or_init(|| now(store)).await;
                 let mut earlier = Observation::held(last.clone(), stream.expires_at);
                 earlier.work.clone_from(&stream.work);
                 seen.follow(&earlier, Gap::Poll(polled));
@@ -172,5 +163,5 @@ async fn changes(
             changed.push(stream);
         }
     }
-    changed
+    Ok(changed)
 }
