@@ -6,11 +6,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     crd::Ended,
     lock::Outcome,
-    program::observe::{
-        ObservedStream,
-        observation::{End, Term},
-        state::StreamState,
-    },
+    program::observe::{ObservedStream, observation::Term, state::StreamState},
 };
 
 /// A stream flaps if it had more than this many new leaders within [`RECENT`], as for the alert `LeasewardenLeaderFlapping`.
@@ -124,23 +120,17 @@ pub(super) enum EndSign {
 
 impl EndSign {
     pub(super) fn of_past(term: &Term) -> Option<Self> {
-        let End {
-            how,
-            outcome,
-            crash_reason,
-            is_freed,
-            ..
-        } = term.end.as_ref()?;
-        let of_lock = match how {
+        let end = term.end.as_ref()?;
+        let of_lock = match end.how {
             Ended::Released | Ended::Reacquired => Self::Released,
             Ended::Expired => Self::Expired,
             Ended::TakenOver | Ended::Wiped | Ended::Deleted => Self::Changed,
-            Ended::Unknown if *is_freed => Self::Freed,
+            Ended::Unknown if end.is_freed => Self::Freed,
             Ended::Unknown => Self::Unknown,
         };
-        Some(match outcome.and_then(Self::of_work) {
+        Some(match end.outcome.and_then(Self::of_work) {
             // Prefer `Crashed` and `Expired` to `Failed`, because they say how the work has failed.
-            None | Some(Self::Failed) if crash_reason.is_some() => Self::Crashed,
+            None | Some(Self::Failed) if end.crash_reason.is_some() => Self::Crashed,
             Some(Self::Failed) if of_lock == Self::Expired => Self::Expired,
             of_work => of_work.unwrap_or(of_lock),
         })
@@ -164,6 +154,7 @@ mod tests {
         dashboard::entry::Entry,
         observe::{
             lease::tests::second,
+            observation::End,
             timeline::{Timeline, tests::led_by},
         },
     };

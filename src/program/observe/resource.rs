@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{
     crd::{
-        CRASH_TAKEOVER, ChangeStreamLeader, ChangeStreamLeaderSpec, ChangeStreamLeaderStatus, Ended, HELD,
+        CRASH_TAKEOVER, ChangeStreamLeader, ChangeStreamLeaderSpec, ChangeStreamLeaderStatus, HELD,
         PastLeader, READY, StatusPolicy, WORKING, WorkStatus,
     },
     lock::{Holder, Message, Outcome, Phase, Ttl, WorkRecord},
@@ -227,6 +227,7 @@ pub(crate) struct StatusChoices {
 }
 
 /// The fields `expirationTime` and `expires`.
+#[derive(Default)]
 pub(crate) struct Expiry {
     pub(crate) time: Option<Time>,
     pub(crate) text: Option<String>,
@@ -235,10 +236,7 @@ pub(crate) struct Expiry {
 /// When the lock expires. The text stays true after a renewal, such as "within 15s".
 pub(crate) fn expiry(stream: &ObservedStream, policy: StatusPolicy) -> Expiry {
     let Some((leader, lease)) = stream.leader().zip(stream.lease()) else {
-        return Expiry {
-            time: None,
-            text: None,
-        };
+        return Expiry::default();
     };
     let ttl = lease.lock.ttl.or(lease.duration);
     if ttl.is_some_and(|ttl| Holder::of(&leader.holder).is_endless_pause(ttl)) {
@@ -274,7 +272,7 @@ pub(crate) fn status(stream: &ObservedStream, choices: StatusChoices) -> ChangeS
         lease_resource_version: lease.map(|lease| lease.version.to_string()),
         work: stream.work.as_deref().map(|record| work(record, choices.policy)),
         last_finished_time: stream.last_finished.map(time),
-        history: stream.timeline.past.iter().map(past_leader).collect(),
+        history: stream.timeline.past.iter().filter_map(past_leader).collect(),
     }
 }
 
@@ -323,21 +321,19 @@ pub(crate) fn work(record: &WorkRecord, policy: StatusPolicy) -> WorkStatus {
     }
 }
 
-fn past_leader(term: &Term) -> PastLeader {
-    let end = term.end.as_ref();
-    PastLeader {
+fn past_leader(term: &Term) -> Option<PastLeader> {
+    let end = term.end.as_ref()?;
+    Some(PastLeader {
         holder_identity: term.holder.clone(),
         lease_transitions: term.transitions,
         fencing_token: term.token,
         from: term.from.map(time),
-        to: term.to().map(time),
-        ended: term.ended().unwrap_or(Ended::Unknown),
-        crash_reason: end.and_then(|end| end.crash_reason.clone()),
-        outcome: end
-            .and_then(|end| end.outcome)
-            .map(|outcome| outcome.name().to_owned()),
-        failure: end.and_then(|end| end.failure.clone()).map(Into::into),
-    }
+        to: end.at.map(time),
+        ended: end.how,
+        crash_reason: end.crash_reason.clone(),
+        outcome: end.outcome.map(|outcome| outcome.name().to_owned()),
+        failure: end.failure.clone().map(Into::into),
+    })
 }
 
 fn truth(is_true: Option<bool>) -> &'static str {
