@@ -6,7 +6,7 @@ use axum::{
     Router,
     extract::{RawQuery, Request},
     http::{
-        HeaderMap, HeaderValue, StatusCode,
+        HeaderMap, StatusCode,
         header::{CONTENT_TYPE, ORIGIN},
     },
     middleware::{Next, from_fn},
@@ -83,14 +83,10 @@ pub(super) fn routes(board: Receiver<Board>, title: String, commands: Commands) 
 }
 
 async fn guard(request: Request, next: Next) -> Response {
-    let mut reply = match refusal(request.headers()) {
-        Some(text) => (StatusCode::FORBIDDEN, text).into_response(),
-        None => next.run(request).await,
-    };
-    for (name, value) in HEADERS {
-        reply.headers_mut().insert(name, HeaderValue::from_static(value));
+    match refusal(request.headers()) {
+        Some(text) => (StatusCode::FORBIDDEN, HEADERS, text).into_response(),
+        None => (HEADERS, next.run(request).await).into_response(),
     }
-    reply
 }
 
 fn refusal(headers: &HeaderMap) -> Option<&'static str> {
