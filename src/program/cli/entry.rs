@@ -147,7 +147,7 @@ pub fn main() -> ExitCode {
         Command::Release(args) => done(block_on(release::run(args))),
         Command::Checkpoint(args) => done(block_on(checkpoint::run(args))),
         Command::Doctor(args) => answer(block_on(doctor::run(*args)), FAILURE),
-        Command::Selftest(args) => done(selftest::run(args)),
+        Command::Selftest(args) => done(block_on(selftest::run(args))),
         Command::Operator(args) => done(operator::run(*args)),
         Command::Crd(_) => done(crd::yaml().and_then(|yaml| print(&yaml))),
         Command::Completion(args) => done(print(&completion::script(&args, Cli::command()))),

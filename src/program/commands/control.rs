@@ -3,7 +3,7 @@
 use std::{io, time::Duration};
 
 use anyhow::bail;
-use tokio::{select, time::sleep};
+use tokio::time::timeout;
 
 use crate::{
     InstanceId, StreamName, Ttl,
@@ -190,13 +190,8 @@ fn user() -> String {
     names.next().unwrap_or_else(|| "unknown user".to_owned())
 }
 
-/// Completes after `timeout` or on a stop signal. The signal is caught so that the command also withdraws its request after Ctrl-C.
-fn give_up(timeout: Duration) -> io::Result<impl Future<Output = ()>> {
+/// Completes after `limit` or on a stop signal. The signal is caught so that the command also withdraws its request after Ctrl-C.
+fn give_up(limit: Duration) -> io::Result<impl Future<Output = ()>> {
     let signal = stop_signal()?;
-    Ok(async move {
-        select! {
-            () = signal => {}
-            () = sleep(timeout) => {}
-        }
-    })
+    Ok(async move { timeout(limit, signal).await.unwrap_or_default() })
 }

@@ -10,7 +10,6 @@ use crate::{
     program::{
         options::config::{Cluster, not_empty},
         print::step,
-        process::block_on,
         usage::usage,
     },
 };
@@ -44,23 +43,18 @@ pub(crate) struct Args {
     cluster: Cluster,
 }
 
-pub(crate) fn run(args: Args) -> anyhow::Result<()> {
+pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     if std::env::var("LEASEWARDEN_STORE").is_ok_and(|store| store.trim() != "kubernetes") {
         return Err(usage(
             "LEASEWARDEN_STORE is set, but selftest works only with Leases. Unset it, or use `leasewarden doctor`",
         ));
     }
-    block_on(async {
-        let config = args.cluster.config().await?;
-        let namespace = args.namespace.unwrap_or_else(|| config.default_namespace.clone());
-        let client = crate::cluster::client(&config)?;
-        crate::program::admin::create_hidden(client, &namespace, STREAM).await;
-        let locks = LeaseLockService::builder(config).namespace(&namespace).build()?;
-        steps(&locks, &namespace).await
-    })
-}
+    let config = args.cluster.config().await?;
+    let namespace = args.namespace.unwrap_or_else(|| config.default_namespace.clone());
+    let client = crate::cluster::client(&config)?;
+    crate::program::admin::create_hidden(client, &namespace, STREAM).await;
+    let locks = LeaseLockService::builder(config).namespace(&namespace).build()?;
 
-async fn steps(locks: &LeaseLockService, namespace: &str) -> anyhow::Result<()> {
     let stream = StreamName::new(STREAM)?;
     let me = InstanceId::unique(STREAM)?;
     let begun = Instant::now();

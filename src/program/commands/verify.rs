@@ -41,21 +41,15 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<bool> {
     let streams = args.store.streams(Some(&args.stream)).await?;
     let stream = streams.get(&args.stream).await?;
     let token = args.token;
-    match (stream.working_holder(), stream.token()) {
+    let why = match (stream.working_holder(), stream.token()) {
         (Some(holder), Some(valid)) if valid == token => {
             step(&format!("{token} is the token of the current leader, {holder}"))?;
             return Ok(true);
         }
-        (Some(holder), Some(valid)) => {
-            note(format!("{token} is not valid: {holder} leads with token {valid}"));
-        }
-        (Some(holder), None) => note(format!(
-            "{token} is not valid: {holder} leads, but has no fencing token"
-        )),
-        (None, _) => note(format!(
-            "{token} is not valid: {}",
-            streams.why_no_leader(&stream).await
-        )),
-    }
+        (Some(holder), Some(valid)) => format!("{holder} leads with token {valid}"),
+        (Some(holder), None) => format!("{holder} leads, but has no fencing token"),
+        (None, _) => streams.why_no_leader(&stream).await,
+    };
+    note(format!("{token} is not valid: {why}"));
     Ok(false)
 }
