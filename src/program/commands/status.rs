@@ -2,7 +2,7 @@
 
 mod output;
 
-use anyhow::{bail, ensure};
+use anyhow::bail;
 
 use self::output::{Output, Printer};
 use crate::{
@@ -118,8 +118,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
         printer.print_list(&rows).await?;
         // Fail if the named stream has no leader, even if it has a row for its failures. Scripts rely on this exit code.
         if is_named && rows.iter().all(|row| row.leader().is_none()) {
-            ensure!(!rows.is_empty(), NO_LEADER);
-            // If there is a row, the store is the right one, so omit the advice on --store. The stream may be a job between two runs.
+            // It has a row, so the store is the right one. Omit the advice on --store: the stream may be a job between two runs.
             bail!("found no leader at the moment");
         }
         Ok(())

@@ -37,15 +37,9 @@ pub(crate) struct Printer<'a> {
     output: Output,
     all_namespaces: bool,
     table: Table,
-    /// `None` until the first rows are printed.
-    optional: Option<OptionalColumns>,
-}
-
-/// Whether the table has these columns. The first rows decide.
-#[derive(Clone, Copy)]
-struct OptionalColumns {
-    standbys: bool,
-    lag: bool,
+    /// Whether the table has the column STANDBYS. The first rows decide that, and also whether it has LAG.
+    has_standbys: Option<bool>,
+    has_lag: Option<bool>,
 }
 
 impl<'a> Printer<'a> {
@@ -55,12 +49,13 @@ impl<'a> Printer<'a> {
             output,
             all_namespaces,
             table: Table::new(output == Output::Wide),
-            optional: None,
+            has_standbys: None,
+            has_lag: None,
         }
     }
 
     pub(crate) fn may_show_standbys(&self) -> bool {
-        self.output != Output::Name && self.optional.is_none_or(|optional| optional.standbys)
+        self.output != Output::Name && self.has_standbys != Some(false)
     }
 
     /// Prints a line or a document for each stream.
@@ -128,11 +123,11 @@ impl<'a> Printer<'a> {
             Some(leases) if self.output == Output::Wide => leases.nodes(rows).await,
             _ => Nodes::new(),
         };
-        let optional = *self.optional.get_or_insert_with(|| OptionalColumns {
-            standbys: rows.iter().any(|row| row.standbys.is_some()),
-            lag: self.output == Output::Wide || rows.iter().any(|row| lag(row).is_some()),
-        });
-        let cells = |row| self.cells(row, optional, &nodes, now).into_iter().unzip();
+        let has_standbys = rows.iter().any(|row| row.standbys.is_some());
+        let has_lag = self.output == Output::Wide || rows.iter().any(|row| lag(row).is_some());
+        self.has_standbys.get_or_insert(has_standbys);
+        self.has_lag.get_or_insert(has_lag);
+        let cells = |row| self.cells(row, &nodes, now).into_iter().unzip();
         let (headers, lines): (Vec<Vec<_>>, Vec<_>) = rows.iter().map(cells).unzip();
         self.table.print(&headers[0], &lines)?;
         if self.output == Output::Table {
@@ -165,7 +160,6 @@ impl<'a> Printer<'a> {
     fn cells(
         &self,
         row: &ObservedStream,
-        optional: OptionalColumns,
         nodes: &Nodes<'_>,
         now: Timestamp,
     ) -> Vec<(&'static str, Option<String>)> {
@@ -189,7 +183,7 @@ impl<'a> Printer<'a> {
             ("EXPIRES IN", expires),
             ("TOKEN", row.token().map(|token| token.to_string())),
         ];
-        if optional.standbys {
+        if self.has_standbys == Some(true) {
             let standbys = row.standbys.as_ref().map(|names| match self.output {
                 Output::Wide if !names.is_empty() => names.join(","),
                 _ => names.len().to_string(),
@@ -208,17 +202,12 @@ impl<'a> Printer<'a> {
                 cells.insert(0, ("NAMESPACE", row.namespace().map(str::to_owned)));
             }
             if self.output == Output::Wide {
-                let lease = details.lease.as_ref();
+                let ttl = row.lease().and_then(|lease| lease.lock.ttl.or(lease.duration));
+                let transitions = row.lease().and_then(|lease| lease.transitions);
                 let node = row.namespace().zip(row.pod()).and_then(|pod| nodes.get(&pod));
                 cells.extend([
-                    (
-                        "TTL",
-                        lease.and_then(|lease| Some(format!("{:?}", lease.lock.ttl.or(lease.duration)?))),
-                    ),
-                    (
-                        "TRANSITIONS",
-                        lease.and_then(|lease| Some(lease.transitions?.to_string())),
-                    ),
+                    ("TTL", ttl.map(|ttl| format!("{ttl:?}"))),
+                    ("TRANSITIONS", transitions.map(|count| count.to_string())),
                     ("POD", node.and(row.pod()).map(str::to_owned)),
                     ("NODE", node.cloned().flatten()),
                     ("LEASE", Some(details.lease_name.clone())),
@@ -228,7 +217,7 @@ impl<'a> Printer<'a> {
         // The columns about the work come last, because scripts select columns by their position.
         let (state, why) = row.state(now);
         cells.push(("STATE", Some(state.to_string())));
-        cells.extend(optional.lag.then(|| ("LAG", lag(row).map(short))));
+        cells.extend((self.has_lag == Some(true)).then(|| ("LAG", lag(row).map(short))));
         cells.extend((self.output == Output::Wide).then_some(("WHY", Some(why))));
         cells
     }
@@ -248,29 +237,26 @@ fn lag(row: &ObservedStream) -> Option<Duration> {
 
 /// A `ChangeStreamLeader` for a Lease, or else a flat object. Scripts rely on both shapes.
 fn document(row: &ObservedStream, now: Timestamp) -> serde_json::Result<Value> {
-    let mut document = match resource::object(row)? {
-        Some(object) => serde_json::to_value(object)?,
-        None => {
-            let (state, why) = row.state(now);
-            json!({
-                "stream": row.name,
-                "holder": row.holder(),
-                "token": row.token(),
-                "acquiredAt": row.leader().and_then(|leader| leader.from),
-                "expiresAt": row.expires_at,
-                "state": state,
-                "why": why,
-                "work": row.work.as_ref().map(|work| resource::work(work, StatusPolicy::Full)),
-            })
+    if let Some(object) = resource::object(row)? {
+        let mut document = serde_json::to_value(object)?;
+        if let Some(standbys) = &row.standbys {
+            document["status"]["standbys"] = json!(standbys);
         }
-    };
+        return Ok(document);
+    }
+    let (state, why) = row.state(now);
+    let mut document = json!({
+        "stream": row.name,
+        "holder": row.holder(),
+        "token": row.token(),
+        "acquiredAt": row.leader().and_then(|leader| leader.from),
+        "expiresAt": row.expires_at,
+        "state": state,
+        "why": why,
+        "work": row.work.as_ref().map(|work| resource::work(work, StatusPolicy::Full)),
+    });
     if let Some(standbys) = &row.standbys {
-        let place = if row.details.is_some() {
-            &mut document["status"]
-        } else {
-            &mut document
-        };
-        place["standbys"] = json!(standbys);
+        document["standbys"] = json!(standbys);
     }
     Ok(document)
 }
