@@ -61,24 +61,20 @@ pub(super) fn check(stream: &ObservedStream, is_named: bool, now: Timestamp) -> 
         StreamState::Leading if stream.runs_after_one_failure() => Hint(format!(
             "{text} Only failures in a row count, so look for earlier ones in the logs of its replicas"
         )),
-        StreamState::Failing if work.is_some_and(|work| work.problem.is_some()) => Fix(format!(
-            "{text} Read the log of {replica}. If its work hangs, restart it"
-        )),
-        StreamState::Failing
-            if stream.leader().is_none()
-                && work.is_some_and(|work| work.outcome == Some(Outcome::Stalled)) =>
-        {
-            Fix(format!(
-                "{text} Read the log of {replica}, its last leader. A replica whose work still hangs does not compete, so restart it"
-            ))
+        StreamState::Failing => {
+            let advice = match (stream.leader(), last_leader) {
+                _ if work.is_some_and(|work| work.problem.is_some()) => {
+                    format!("Read the log of {replica}. If its work hangs, restart it")
+                }
+                (Some(_), _) => format!("Read the logs of its replicas. {replica} has the lock now"),
+                _ if work.is_some_and(|work| work.outcome == Some(Outcome::Stalled)) => format!(
+                    "Read the log of {replica}, its last leader. A replica whose work still hangs does not compete, so restart it"
+                ),
+                (_, Some(last)) => format!("Read the logs of its replicas. The last leader was {last}"),
+                (_, None) => "Read the logs of its replicas".to_owned(),
+            };
+            Fix(format!("{text} {advice}"))
         }
-        StreamState::Failing if stream.leader().is_some() => Fix(format!(
-            "{text} Read the logs of its replicas. {replica} has the lock now"
-        )),
-        StreamState::Failing if last_leader.is_none() => Fix(format!("{text} Read the logs of its replicas")),
-        StreamState::Failing => Fix(format!(
-            "{text} Read the logs of its replicas. The last leader was {replica}"
-        )),
         StreamState::Leading | StreamState::Idle if stream.recent_skips(now).is_some() => {
             Hint(format!("{text} The logs of its replicas name each skipped event"))
         }
@@ -97,18 +93,16 @@ pub(super) fn check(stream: &ObservedStream, is_named: bool, now: Timestamp) -> 
         )),
         StreamState::Leading | StreamState::Idle if is_named => Fine(text),
         StreamState::NoLeader if is_lost(stream, now) => {
-            let retire = stream
-                .lease_name()
-                .filter(|_| !stream.is_foreign())
-                .zip(stream.namespace())
-                .map(|(name, namespace)| {
+            let retire = match stream.lease_name().zip(stream.namespace()) {
+                Some((name, namespace)) if !stream.is_foreign() => {
                     format!(
                         ". If the stream is no longer used, run `kubectl delete lease {name} -n {namespace}`"
                     )
-                });
+                }
+                _ => String::new(),
+            };
             Fix(format!(
-                "{text} Find out why {replica} has gone, and start a replica. If replicas run, their logs say why they wait{}",
-                retire.unwrap_or_default()
+                "{text} Find out why {replica} has gone, and start a replica. If replicas run, their logs say why they wait{retire}"
             ))
         }
         StreamState::NoLeader if is_named && (stream.exists() || stream.is_declared) => {
