@@ -27,6 +27,7 @@ const NOTES_MAX: usize = 4 << 20;
 
 pub(crate) struct LeaseCache {
     pub(crate) locks: Store<ObservedLease>,
+    writer: Mutex<Writer<ObservedLease>>,
     /// The notes of replicas by their namespace, if the watch selects them.
     notes: Mutex<HashMap<Option<String>, Notes>>,
 }
@@ -83,16 +84,13 @@ pub(crate) enum LeaseEvent {
 }
 
 impl LeaseCache {
-    /// An empty cache, and the writer for its [`watch`](Self::watch).
-    pub(crate) fn new() -> (Self, Writer<ObservedLease>) {
+    pub(crate) fn new() -> Self {
         let (locks, writer) = store();
-        (
-            Self {
-                locks,
-                notes: Mutex::default(),
-            },
-            writer,
-        )
+        Self {
+            locks,
+            writer: Mutex::new(writer),
+            notes: Mutex::default(),
+        }
     }
 
     /// Returns the notes. Omits each namespace whose notes did not all fit, because an incomplete set would show too few standbys.
@@ -107,20 +105,14 @@ impl LeaseCache {
     /// Keeps the cache up to date while it is polled. It never ends.
     pub(crate) fn watch(
         &self,
-        mut writer: Writer<ObservedLease>,
         api: Api<DeserializeGuard<ObservedLease>>,
         config: Config,
         recovery: Recovery,
     ) -> impl Stream<Item = Result<LeaseEvent, LockError>> {
-        watch(api, config, recovery, self.locks.clone())
-            .try_filter_map(move |event| ready(Ok(self.apply(&mut writer, event))))
+        watch(api, config, recovery, self.locks.clone()).try_filter_map(|event| ready(Ok(self.apply(event))))
     }
 
-    fn apply(
-        &self,
-        writer: &mut Writer<ObservedLease>,
-        mut event: Event<ObservedLease>,
-    ) -> Option<LeaseEvent> {
+    fn apply(&self, mut event: Event<ObservedLease>) -> Option<LeaseEvent> {
         if self.take_if_note(&event) {
             return None;
         }
@@ -137,7 +129,7 @@ impl LeaseCache {
         {
             lease.certainly_free_at = earlier.certainly_free_at;
         }
-        writer.apply_watcher_event(&event);
+        lock(&self.writer).apply_watcher_event(&event);
         match &event {
             Event::Apply(lease) if is_renewal => Some(LeaseEvent::Renewed(ObjectRef::from_obj(lease))),
             Event::Apply(lease) | Event::Delete(lease) => {
@@ -188,11 +180,11 @@ mod tests {
 
     #[test]
     fn huge_notes_cost_only_their_own_namespace_its_standbys() {
-        let (cache, mut writer) = LeaseCache::new();
+        let cache = LeaseCache::new();
         for name in 0..40 {
-            cache.apply(&mut writer, Event::Apply(note("flood", name, 250_000)));
+            cache.apply(Event::Apply(note("flood", name, 250_000)));
         }
-        cache.apply(&mut writer, Event::Apply(note("shop", 0, 250_000)));
+        cache.apply(Event::Apply(note("shop", 0, 250_000)));
         let texts = |notes: &Notes| {
             notes
                 .by_name
@@ -206,27 +198,27 @@ mod tests {
         );
         assert_eq!(cache.notes().len(), 1);
         for name in 1..40 {
-            cache.apply(&mut writer, Event::Delete(note("flood", name, 0)));
+            cache.apply(Event::Delete(note("flood", name, 0)));
         }
         for _ in 0..40 {
-            cache.apply(&mut writer, Event::Apply(note("flood", 1, 250_000)));
+            cache.apply(Event::Apply(note("flood", 1, 250_000)));
         }
         assert_eq!(cache.notes().len(), 3);
     }
 
     #[test]
     fn a_new_list_keeps_the_time_for_which_a_version_was_seen() {
-        let (cache, mut writer) = LeaseCache::new();
+        let cache = LeaseCache::new();
         let mut first = lease("a", 1, 5);
         first.certainly_free_at = None;
-        cache.apply(&mut writer, Event::Apply(first));
+        cache.apply(Event::Apply(first));
         for (written, is_new) in [(5, false), (6, true)] {
             for event in [
                 Event::Init,
                 Event::InitApply(lease("a", 1, written)),
                 Event::InitDone,
             ] {
-                cache.apply(&mut writer, event);
+                cache.apply(event);
             }
             assert_eq!(cache.locks.state()[0].certainly_free_at.is_some(), is_new);
         }

@@ -29,13 +29,8 @@ pub(super) async fn watch<E>(
         field_selector: params.field_selector,
         ..Config::default()
     };
-    let (cache, writer) = LeaseCache::new();
-    let mut events = pin!(cache.watch(
-        writer,
-        leases.api(selection.all_namespaces),
-        config,
-        Recovery::List
-    ));
+    let cache = LeaseCache::new();
+    let mut events = pin!(cache.watch(leases.api(selection.all_namespaces), config, Recovery::List));
     let mut ticks = interval(POLL_INTERVAL);
     let mut is_listed = false;
     loop {

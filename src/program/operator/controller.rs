@@ -125,7 +125,6 @@ pub(crate) struct Controller {
 
 impl Controller {
     fn start(context: Arc<Context>, namespace: Option<String>, tasks: &mut JoinSet<()>) -> Arc<Self> {
-        let (leases, leases_writer) = LeaseCache::new();
         let (objects, objects_writer) = store();
         let controller = Arc::new(Self {
             pauses: Pauses::default(),
@@ -134,14 +133,14 @@ impl Controller {
             error_logged: Mutex::default(),
             context,
             namespace,
-            leases,
+            leases: LeaseCache::new(),
             objects,
             by_lease: Mutex::default(),
             synced: Sender::default(),
             lease_queue: WorkQueue::default(),
             object_queue: WorkQueue::default(),
         });
-        tasks.spawn(Arc::clone(&controller).watch_leases(leases_writer));
+        tasks.spawn(Arc::clone(&controller).watch_leases());
         tasks.spawn(Arc::clone(&controller).watch_objects(objects_writer));
         controller
     }
@@ -175,7 +174,7 @@ impl Controller {
         }
     }
 
-    async fn watch_leases(self: Arc<Self>, writer: Writer<ObservedLease>) {
+    async fn watch_leases(self: Arc<Self>) {
         let config = Config::default().page_size(PAGE_SIZE);
         let config = if self.context.args.all_leases {
             config.fields(ELECTION_FIELDS).labels(ELECTION_LABELS)
@@ -183,7 +182,7 @@ impl Controller {
             config.labels(LOCK_AND_NOTE_SELECTOR)
         };
         let api = self.watched_api();
-        let mut events = pin!(self.leases.watch(writer, api, config, Recovery::Resume));
+        let mut events = pin!(self.leases.watch(api, config, Recovery::Resume));
         while let Some(event) = events.next().await {
             let (lease, has_changed) = match event {
                 Ok(LeaseEvent::Renewed(lease)) => (lease, false),
