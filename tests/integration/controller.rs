@@ -10,7 +10,7 @@ use k8s_openapi::api::core::v1::ConfigMap;
 use kube::ResourceExt;
 use leasewarden::{LeaderElector, election::ControllerError, lock::InMemoryLockService};
 use leasewarden_faultproxy::{Fault, FaultProxy, Match};
-use leasewarden_harness::{blocking, is_stopped, log, this_test};
+use leasewarden_harness::{blocking, is_stopped, log, other_test};
 use serde_json::json;
 
 use crate::support::{LIMIT, Namespace, Process, Signal, eventually, granted, release, secs};
@@ -22,7 +22,8 @@ const OBJECTS: usize = 8;
 const OPENED: &str = ": opened ticket ";
 
 fn replica(ns: &Namespace) -> Process {
-    let mut replica = this_test();
+    let test = "controller::long::reconcilers_drain_on_sigterm_and_take_no_step_after_a_takeover";
+    let mut replica = other_test(test);
     replica.env(REPLICA, "1");
     Process::start(replica.env("KUBECONFIG", &ns.kubeconfig))
 }

@@ -6,7 +6,7 @@ mod example;
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::{ListParams, Patch, PatchParams, ResourceExt};
 use leasewarden_faultproxy::{Fault, Match};
-use leasewarden_harness::{is_stopped, this_test};
+use leasewarden_harness::{is_stopped, other_test};
 use serde_json::{Value, json};
 
 use crate::support::{LIMIT, Namespace, Process, Signal, eventually, granted, secs};
@@ -38,7 +38,7 @@ async fn replica(ns: &Namespace, pod: &str) -> Process {
 }
 
 fn start(ns: &Namespace, pod: &str) -> Process {
-    let mut replica = this_test();
+    let mut replica = other_test("leader_service::long::the_label_leaves_a_frozen_leader_and_one_that_stops");
     replica.env(REPLICA, "1");
     replica.env("PROBE_ADDRESS", "127.0.0.1:0");
     Process::start(replica.env("KUBECONFIG", &ns.kubeconfig).env("POD_NAME", pod))

@@ -58,8 +58,19 @@ pub fn command(program: impl AsRef<OsStr>) -> Command {
 
 /// A [`command()`] that runs the calling test again, in a process of its own. Set a variable that tells the test its other role.
 pub fn this_test() -> Command {
+    other_test(&test_name())
+}
+
+/// Like [`this_test`], for several tests that share the second role of the test with this path.
+pub fn other_test(path: &str) -> Command {
+    const IS_CHILD: &str = "LEASEWARDEN_TEST_IS_CHILD";
+    // Otherwise, a test that ignores its role would start itself without end, and outlive the run.
+    assert!(
+        env::var_os(IS_CHILD).is_none(),
+        "{path} ignores its role, and starts itself again"
+    );
     let mut command = command(env::current_exe().unwrap());
-    command.args([&test_name(), "--exact", "--nocapture"]);
+    command.args([path, "--exact", "--nocapture"]).env(IS_CHILD, "1");
     command
 }
 

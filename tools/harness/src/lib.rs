@@ -5,7 +5,7 @@
 //! | wait for a condition | [`eventually`], which gives up after [`LIMIT`] |
 //! | allow for a timeout that no setting can lengthen | [`Standstill`], [`notice_standstill`], [`resend_after_standstill`] |
 //! | make a command that ignores the developer's settings | [`command()`], [`leasewarden()`], [`kubectl`], and [`built`] for our other programs |
-//! | run the test itself in a second process | [`this_test`] |
+//! | run the test itself in a second process | [`this_test`], [`other_test`] |
 //! | run a command to its end | [`output`] |
 //! | run it in the background | [`Process`] |
 //! | get an empty store of any kind, with commands and lock services for it | [`Store`] |
@@ -52,7 +52,7 @@ mod wait;
 pub use rustix::process::{Pid, Signal};
 
 pub use self::{
-    command::{Output, built, command, kubectl, leasewarden, output, output_within, this_test},
+    command::{Output, built, command, kubectl, leasewarden, other_test, output, output_within, this_test},
     containers::Containers,
     machine::{free_port, is_alive, is_stopped, now, require},
     namespace::{Namespace, install_crd},
