@@ -34,7 +34,6 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::{CustomResource, CustomResourceExt, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
 /// The condition that says whether the Lease can be used and shown.
 pub const READY: &str = "Ready";
@@ -260,15 +259,12 @@ impl ChangeStreamLeaderSpec {
 /// When the status is written. Full: on every change of leadership or state, and in between to keep expirationTime and the lag up
 /// to date. TransitionsOnly: only on changes of leadership or state, and without expirationTime and the lag.
 #[derive(Serialize, Deserialize, JsonSchema, Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[cfg_attr(feature = "cli", derive(clap::ValueEnum), value(rename_all = "verbatim"))]
 #[non_exhaustive]
 pub enum StatusPolicy {
     /// On every change of leadership or state, and in between to keep `expirationTime` and the lag up to date.
     #[default]
-    #[cfg_attr(feature = "cli", value(help = None))]
     Full,
     /// Only on changes of leadership or state.
-    #[cfg_attr(feature = "cli", value(help = None))]
     TransitionsOnly,
 }
 
@@ -468,13 +464,19 @@ pub fn definition() -> CustomResourceDefinition {
     reflowed.unwrap_or(crd)
 }
 
-fn reflow(value: &mut Value) {
-    if let Some(Value::String(text)) = value.get_mut("description") {
-        *text = text.replace('\n', " ");
-    }
+fn reflow(value: &mut serde_json::Value) {
     match value {
-        Value::Object(fields) => fields.values_mut().for_each(reflow),
-        Value::Array(items) => items.iter_mut().for_each(reflow),
+        serde_json::Value::Object(fields) => {
+            for (name, field) in fields {
+                match field {
+                    serde_json::Value::String(text) if name == "description" => {
+                        *text = text.replace('\n', " ");
+                    }
+                    other => reflow(other),
+                }
+            }
+        }
+        serde_json::Value::Array(items) => items.iter_mut().for_each(reflow),
         _ => {}
     }
 }

@@ -5,6 +5,7 @@
 use std::{path::PathBuf, time::Duration};
 
 use anyhow::bail;
+use clap::{ValueEnum, builder::PossibleValue};
 
 use crate::{
     Ttl,
@@ -214,6 +215,19 @@ impl Switch for clap::Arg {
             .num_args(0..=1)
             .default_missing_value("true")
             .require_equals(true)
+    }
+}
+
+impl ValueEnum for StatusPolicy {
+    fn value_variants<'a>() -> &'a [Self] {
+        &[Self::Full, Self::TransitionsOnly]
+    }
+
+    fn to_possible_value(&self) -> Option<PossibleValue> {
+        Some(match self {
+            Self::Full => "Full".into(),
+            Self::TransitionsOnly => "TransitionsOnly".into(),
+        })
     }
 }
 
