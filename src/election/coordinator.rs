@@ -132,7 +132,12 @@ pub enum CoordinatorError {
 
 impl LeaderElectionCoordinator {
     /// Creates a coordinator without streams. All its streams use the locks, the TTL and the name of `elector`.
-    pub fn new(mut elector: LeaderElector) -> Self {
+    pub fn new(elector: LeaderElector) -> Self {
+        Self::without_placement(elector.with_placement())
+    }
+
+    /// Like [`new`](Self::new), but no `pause` or `transfer` can stop the work, unless `elector` has joined `placement` itself.
+    pub(crate) fn without_placement(mut elector: LeaderElector) -> Self {
         // Do not share this state with other clones of the elector: a shutdown must affect only this coordinator's releases.
         elector.shared.releases = Arc::default();
         let ttl = elector.settings.ttl.as_duration();
@@ -143,7 +148,7 @@ impl LeaderElectionCoordinator {
         }
         Self {
             liveness,
-            elector: Arc::new(elector.with_placement()),
+            elector: Arc::new(elector),
             streams: Arc::default(),
             leaving: Arc::default(),
             probes: Probes::default(),

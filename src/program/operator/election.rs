@@ -2,10 +2,12 @@
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
+use anyhow::{Context as _, ensure};
+
 use super::{context::Context, controller::Controllers};
 use crate::{
     DeploymentMode, LeaderElectionCoordinator, LeaderElector, LeaseLockService,
-    election::CoordinatorError,
+    election::{StreamStatus, WorkEnd},
     lease::lease_name,
     program::{admin::create_hidden, observe::connection::Connection, targets, usage::usage},
 };
@@ -41,7 +43,9 @@ impl Candidate {
             .name(name)?
             .ttl(args.leader_election_ttl);
         // The controllers have a shorter timeout for their reconciles.
-        let coordinator = LeaderElectionCoordinator::new(elector.drain_timeout(SHUTDOWN_TIMEOUT));
+        let elector = elector.drain_timeout(SHUTDOWN_TIMEOUT);
+        // A pause of this lock would stop the operator for all teams, and `spec.paused` would make it hand over without end.
+        let coordinator = LeaderElectionCoordinator::without_placement(elector);
         let controllers = Arc::clone(controllers);
         coordinator.register(lease, DeploymentMode::SingleLeader, move |leadership| {
             tracing::info!(target: targets::OPERATOR_RUN, "this replica writes the statuses now");
@@ -55,26 +59,33 @@ impl Candidate {
     }
 
     /// Competes until `stop` completes. The controllers run whenever this replica leads.
-    pub(super) async fn run(
-        &self,
-        context: &Context,
-        stop: impl Future<Output = ()>,
-    ) -> Result<(), CoordinatorError> {
-        let mut stop = pin!(stop);
+    pub(super) async fn run(&self, context: &Context, stop: impl Future<Output = ()>) -> anyhow::Result<()> {
+        let (mut stop, lease) = (pin!(stop), &context.args.leader_election_lease_name);
         // Bypass `Requests`: if the Lease exists, the operator needs no `create` permission, so a refusal must not affect readiness.
         let client = context.connection.client(Connection::send);
         tokio::select! {
             () = &mut stop => return Ok(()),
-            () = create_hidden(client, &self.namespace, &context.args.leader_election_lease_name) => {}
+            () = create_hidden(client, &self.namespace, lease) => {}
         }
         self.coordinator.start_all()?;
-        stop.await;
+        let status = self.coordinator.watch(lease);
+        let mut status = status.context("the election is not registered")?;
+        // After a panic, the caches may be wrong. So exit, and let Kubernetes restart the container.
+        let is_panic = |status: &StreamStatus| matches!(status.last_end, Some(WorkEnd::Panicked(_)));
+        let has_panicked = tokio::select! {
+            () = stop => false,
+            _ = status.wait_for(is_panic) => true,
+        };
         if self.coordinator.shutdown(SHUTDOWN_TIMEOUT).await.is_err() {
             tracing::warn!(
                 target: targets::OPERATOR_RUN,
                 "stopping before the lock is released. Another replica takes over when it has expired"
             );
         }
+        ensure!(
+            !has_panicked,
+            "a reconcile has panicked. Please report that, with the log"
+        );
         Ok(())
     }
 }
