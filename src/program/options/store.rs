@@ -214,16 +214,20 @@ impl Store {
 
 /// The value of an option, or the text in the file that `@FILE` names. `what` is for the error.
 pub(crate) fn read_url(given: &str, what: &str) -> anyhow::Result<String> {
-    let trim = |bytes: &[u8]| UTF_8.decode(bytes).0.trim().to_owned();
+    let trim = |bytes: &[u8]| {
+        let (text, _, is_invalid) = UTF_8.decode(bytes);
+        (!is_invalid).then(|| text.trim().to_owned())
+    };
     let Some(file) = given.strip_prefix('@') else {
-        return Ok(trim(given.as_bytes()));
+        return Ok(trim(given.as_bytes()).unwrap_or_default());
     };
     let problem = match fs::read(file).map(|bytes| trim(&bytes)) {
-        Ok(url) if url.contains('\n') => "the file has several lines. Write only the URL into it",
-        Ok(url) if url.is_empty() => {
+        Ok(None) => "the file has invalid text. Save it as UTF-8",
+        Ok(Some(url)) if url.contains('\n') => "the file has several lines. Write only the URL into it",
+        Ok(Some(url)) if url.is_empty() => {
             "the file is empty. Write the URL into it, or name another file after the @"
         }
-        Ok(url) => return Ok(url),
+        Ok(Some(url)) => return Ok(url),
         Err(error) => &format!("{error}. After the @, write the path of a file that contains the URL"),
     };
     Err(usage(format!("cannot read {what} from {file}: {problem}")))

@@ -23,6 +23,11 @@ async fn a_file_without_exactly_one_url_takes_no_lock() {
     let mut run = place.ns.command(&RUN);
     let printed = output(run.env("LEASEWARDEN_STORE", format!("@{}", file.display()))).await;
     printed.assert(64, "the file has several lines");
+    // With a replacement character, this Latin-1 would name another lock file.
+    std::fs::write(&file, b"local:b\xfcro.db\n").unwrap();
+    let mut run = place.ns.command(&RUN);
+    let printed = output(run.env("LEASEWARDEN_STORE", format!("@{}", file.display()))).await;
+    printed.assert(64, "Save it as UTF-8");
 }
 
 #[tokio::test]
