@@ -95,6 +95,8 @@ fn parse(text: &str) -> Option<Url> {
     // `Url` would accept a host or a port that an unset variable has left empty, and the probe would then ask another server.
     let address = text.split_once("://")?.1.split(['/', '?', '#']).next()?;
     let is_whole = !address.is_empty() && !address.ends_with(':');
+    // It would also accept `${POD_IP}` as a host, and the watchdog would then kill a healthy command.
+    text.parse::<http::Uri>().ok()?;
     let url = Url::parse(text).ok()?;
     (is_whole && ["http", "https"].contains(&url.scheme()) && url.port() != Some(0)).then_some(url)
 }
@@ -133,6 +135,7 @@ mod tests {
             "http://:8080/",
             "http:///healthz",
             "http://localhost:0/",
+            "http://${POD_IP}:8080/",
             "http://localhost:/",
             "http://localhost:80800/",
             "http://localhost:$(PORT)/",
