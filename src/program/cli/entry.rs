@@ -1,6 +1,7 @@
 //! Lists the subcommands, starts the one that the arguments name, and turns its result into an exit code.
 
 use std::{
+    error::Error,
     io::{self, Write},
     path::Path,
     process::ExitCode,
@@ -171,11 +172,13 @@ fn answer(result: anyhow::Result<bool>, on_error: u8) -> ExitCode {
 
 /// Prints the error, if there is one.
 fn exit_code(result: anyhow::Result<ExitCode>, on_error: u8) -> ExitCode {
-    let is_closed = |error: &io::Error| error.kind() == io::ErrorKind::BrokenPipe;
+    let is_broken_pipe = |error: &io::Error| error.kind() == io::ErrorKind::BrokenPipe;
+    // Unlike anyhow's own `downcast_ref`, this does not see through a context. An error with one is no failure to print the result.
+    let is_closed = |error: &(dyn Error + 'static)| error.downcast_ref().is_some_and(is_broken_pipe);
     match result {
         Ok(code) => code,
         // A closed pipe is not an error: its reader has read enough, as in `leasewarden status | head -1`.
-        Err(error) if error.downcast_ref().is_some_and(is_closed) => ExitCode::SUCCESS,
+        Err(error) if is_closed(&*error) => ExitCode::SUCCESS,
         Err(error) => {
             note(chain(&*error));
             ExitCode::from(if is_usage(&error) { USAGE } else { on_error })
