@@ -29,8 +29,8 @@ const NAMES: [&str; 3] = ["NAMESPACE", "STREAM", HOLDER];
 const NAME_MIN: usize = 12;
 /// The cells of this column have a cause, which is not shortened, but continues on further lines.
 const OUTCOME: &str = "OUTCOME";
-/// Room for `Failed (exit code 137)`.
-const OUTCOME_MIN: usize = 22;
+/// Room for `Failed (exit`. With more, a cause would displace the column TOKEN on 80 columns.
+const OUTCOME_MIN: usize = 12;
 /// These columns are omitted in this order if short names are not enough.
 const OPTIONAL: [&str; 7] = [
     "REASON",
