@@ -3,7 +3,7 @@
 //! A selector cannot ask for any of several labels. So each round lists the Pods with one label, and checks all labels of those Pods. A new
 //! leadership gets its round at once. After that, the labels take turns.
 
-use std::{collections::VecDeque, future::ready, mem::discriminant, time::Duration};
+use std::{collections::VecDeque, future::ready, time::Duration};
 
 use tokio::{
     select,
@@ -86,7 +86,7 @@ impl Labeler {
                 _ => (RETRY, LOG_AGAIN),
             };
             // A conflict usually means that the former leader has just removed its label itself.
-            if !matches!(error, Error::Conflict) && last_logged.is_due(discriminant(&error), log_again) {
+            if !matches!(error, Error::Conflict) && last_logged.is_due(log_again, log_again) {
                 error.log(&format!(
                     "cannot remove the label {label} from former leaders, so a frozen one would stay behind its Service"
                 ));
