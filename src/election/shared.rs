@@ -82,7 +82,9 @@ impl Releases {
                 return REFUSAL_TIMEOUT.saturating_sub(now - first);
             }
             // After a 401, the API server closes the connection, so other releases get no answer. Only a longer outage ends the series.
-            Some(LockError::Unknown(_)) => _ = refused.take_if(|(_, last)| now - *last >= REFUSAL_TIMEOUT),
+            Some(LockError::Unknown(_)) => {
+                refused.take_if(|(_, last)| now - *last >= REFUSAL_TIMEOUT);
+            }
             _ => *refused = None,
         }
         Duration::MAX

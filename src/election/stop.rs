@@ -1,4 +1,4 @@
-//! Requests to stop the work of a leadership, with their reasons. The coordinator, `run`, `serve` and the operator all use them.
+//! Requests to stop the work of a leadership, with their reasons. The coordinator, `run` and `serve` all use them.
 
 use std::sync::atomic::{AtomicU8, Ordering::SeqCst};
 

@@ -77,7 +77,8 @@ impl Instance {
                     });
                 }
                 Err(error) => {
-                    let is_late = now() >= self.try_deadline(&last, in_final_window).min(sent + LATE);
+                    let was_cut_short = now() >= self.try_deadline(&last, in_final_window);
+                    let is_late = was_cut_short || now().since(sent) >= LATE;
                     state.send_modify(|state| {
                         let earlier = state
                             .error

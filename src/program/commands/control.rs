@@ -193,5 +193,5 @@ fn user() -> String {
 /// Completes after `limit` or on a stop signal. The signal is caught so that the command also withdraws its request after Ctrl-C.
 fn give_up(limit: Duration) -> io::Result<impl Future<Output = ()>> {
     let signal = stop_signal()?;
-    Ok(async move { timeout(limit, signal).await.unwrap_or_default() })
+    Ok(async move { drop(timeout(limit, signal).await) })
 }

@@ -144,9 +144,13 @@ impl Events {
             }
         }
         (sent.name, sent.count) = (name(regarding), 1);
+        let type_name = match type_ {
+            EventType::Normal => "Normal",
+            EventType::Warning => "Warning",
+        };
         let mut event = Event {
             regarding: Some(regarding.clone()),
-            type_: Some(format!("{type_:?}")),
+            type_: Some(type_name.to_owned()),
             reason: Some(sent.reason.to_owned()),
             action: Some(sent.reason.to_owned()),
             note: Some(sent.note.clone()),
