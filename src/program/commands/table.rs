@@ -27,10 +27,8 @@ const HOLDER: &str = "HOLDER";
 const NAMES: [&str; 3] = ["NAMESPACE", "STREAM", HOLDER];
 /// Room for the start of a Pod's name, and for the five random characters at its end.
 const NAME_MIN: usize = 12;
-/// The cells of this column have a cause, which is not shortened, but continues on further lines.
+/// The header of a last column whose cells have a word and a cause. A long cause is not shortened, but continues below its row.
 const OUTCOME: &str = "OUTCOME";
-/// Room for `Failed (exit`. With more, a cause would displace the column TOKEN on 80 columns.
-const OUTCOME_MIN: usize = 12;
 /// These columns are omitted in this order if short names are not enough.
 const OPTIONAL: [&str; 7] = [
     "REASON",
@@ -109,13 +107,25 @@ impl Table {
                 self.columns
                     .iter()
                     .zip(row)
-                    .map(|(column, cell)| column.shown(cell.as_deref())),
+                    .map(|(column, cell)| elide(&column.text(cell.as_deref()), column.width)),
             );
         }
         for (column, ours) in table.column_iter_mut().zip(&self.columns) {
             column.set_padding((0, GAP)).set_constraint(ours.constraint());
         }
-        table.load_style(NOTHING).trim_fmt()
+        let text = table.load_style(NOTHING).trim_fmt();
+        let cause = |row: &Row| Some(printable(self.columns.last()?.split(row.last()?.as_deref()?).1?));
+        let mut causes = table
+            .header()
+            .map(|_| None)
+            .into_iter()
+            .chain(rows.iter().map(cause));
+        let lines = text.lines().map(|line| match causes.next().flatten() {
+            None => line.to_owned(),
+            Some(cause) if line.width() + cause.width() < self.limit => format!("{line} {cause}"),
+            Some(cause) => format!("{line}\n{}", indented(cause, self.limit)),
+        });
+        Vec::from_iter(lines).join("\n")
     }
 
     /// Omits as few columns as it can, and takes room from the widest ones. If that is not enough, the terminal wraps the lines.
@@ -168,8 +178,16 @@ impl Table {
 }
 
 impl Column {
+    /// The part of a cell that stands in the column, and its cause.
+    fn split<'a>(&self, cell: &'a str) -> (&'a str, Option<&'a str>) {
+        match cell.split_once(' ') {
+            Some((word, cause)) if self.header == OUTCOME => (word, Some(cause)),
+            _ => (cell, None),
+        }
+    }
+
     fn text(&self, cell: Option<&str>) -> String {
-        let cell = cell.unwrap_or(NONE);
+        let (cell, _) = self.split(cell.unwrap_or(NONE));
         let replica = replica_name(cell);
         // Drop only a suffix that looks random, because other tools may name their instances worker_1 and worker_2.
         let is_random = |end: &str| end.len() >= 12 && end.chars().all(|c| c.is_ascii_hexdigit() || c == '-');
@@ -179,18 +197,8 @@ impl Column {
         printable(if is_left_out { replica } else { cell })
     }
 
-    fn shown(&self, cell: Option<&str>) -> String {
-        match self.header {
-            OUTCOME => self.text(cell),
-            _ => elide(&self.text(cell), self.width),
-        }
-    }
-
     /// The least useful width. At that width, different names still look different.
     fn least_width<'a>(&self, cells: impl Iterator<Item = Option<&'a str>>) -> usize {
-        if self.header == OUTCOME {
-            return self.width.min(OUTCOME_MIN);
-        }
         if !NAMES.contains(&self.header) {
             return self.width;
         }
@@ -206,9 +214,21 @@ impl Column {
         if self.is_omitted {
             return ColumnConstraint::Hidden;
         }
-        let width = u16::try_from(self.width).unwrap_or(u16::MAX);
-        ColumnConstraint::Absolute(Width::Fixed(width.saturating_add(GAP)))
+        fixed(self.width + usize::from(GAP))
     }
+}
+
+fn fixed(width: usize) -> ColumnConstraint {
+    ColumnConstraint::Absolute(Width::Fixed(width.try_into().unwrap_or(u16::MAX)))
+}
+
+/// Breaks a text into indented lines of this width.
+fn indented(text: String, width: usize) -> String {
+    let mut table = comfy_table::Table::new();
+    for column in table.add_row([text]).column_iter_mut() {
+        column.set_padding((GAP, 0)).set_constraint(fixed(width));
+    }
+    table.load_style(NOTHING).trim_fmt()
 }
 
 /// Shortens a text in the middle. The name of a Pod begins with its program, and ends with what is unique.
