@@ -155,7 +155,14 @@ fn the_dashboard_uses_existing_metrics_and_labels() {
 
 #[test]
 fn the_operator_registers_the_listed_metrics() {
-    let code = ["operator/collector", "operator/metrics", "operator/requests"].map(|file| {
+    let code = [
+        "operator/collector",
+        "operator/crash_takeover",
+        "operator/metrics",
+        "operator/reconcile",
+        "operator/requests",
+    ]
+    .map(|file| {
         let path = root().join(format!("src/program/{file}.rs"));
         std::fs::read_to_string(path).unwrap()
     });
