@@ -11,31 +11,6 @@ use super::{
 };
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_leaves_a_broken_server_also_after_a_stall() {
-    for fault in [Fault::Late(HOUR), Fault::Refuse(500, 0), Fault::Refuse(429, 1)] {
-        for (ttl, stall) in [(3, 0), (15, 0), (15, 5), (15, 7), (120, 25)] {
-            let a = Process::new(&Server::new(), "a");
-            let leadership = a.lead(ttl).await.unwrap();
-            let mut end = None;
-            a.disturb(move |sent| {
-                let end = *end.get_or_insert(sent.at + SECOND * stall);
-                Some(Fault::Late((end - sent.at).as_secs() + u64::from(sent.at < end)))
-            });
-            while a.sent("update").is_empty() {
-                sleep(SECOND / 10).await;
-            }
-            sleep(SECOND * (stall + 2)).await;
-            let broken = a.connections();
-            a.disturb(move |sent| (sent.connection < broken).then_some(fault));
-            sleep(Duration::from_secs(ttl * 2)).await;
-            // A third of the shortest TTL is less than the pause that a 429 asks for.
-            let may_lose = ttl == 3 && matches!(fault, Fault::Refuse(429, _));
-            assert!(leadership.is_valid() || may_lose, "{fault:?} {ttl} {stall}");
-        }
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_standby_leaves_a_broken_server_within_a_minute() {
     for seconds in (1..90).step_by(8) {
         let server = Server::new();
@@ -83,6 +58,31 @@ mod long {
             sleep(SECOND * 150).await;
             assert!(leaderships.into_iter().all(|led| led.unwrap().is_valid()));
             assert!(a.connections() <= 6, "{seconds} {streams}: {}", a.connections());
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_leader_leaves_a_broken_server_also_after_a_stall() {
+        for fault in [Fault::Late(HOUR), Fault::Refuse(500, 0), Fault::Refuse(429, 1)] {
+            for (ttl, stall) in [(3, 0), (15, 0), (15, 5), (15, 7), (120, 25)] {
+                let a = Process::new(&Server::new(), "a");
+                let leadership = a.lead(ttl).await.unwrap();
+                let mut end = None;
+                a.disturb(move |sent| {
+                    let end = *end.get_or_insert(sent.at + SECOND * stall);
+                    Some(Fault::Late((end - sent.at).as_secs() + u64::from(sent.at < end)))
+                });
+                while a.sent("update").is_empty() {
+                    sleep(SECOND / 10).await;
+                }
+                sleep(SECOND * (stall + 2)).await;
+                let broken = a.connections();
+                a.disturb(move |sent| (sent.connection < broken).then_some(fault));
+                sleep(Duration::from_secs(ttl * 2)).await;
+                // A third of the shortest TTL is less than the pause that a 429 asks for.
+                let may_lose = ttl == 3 && matches!(fault, Fault::Refuse(429, _));
+                assert!(leadership.is_valid() || may_lose, "{fault:?} {ttl} {stall}");
+            }
         }
     }
 }

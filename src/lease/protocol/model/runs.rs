@@ -265,6 +265,8 @@ situations! {
             without_crash_matches_by_mark: CrashMatchesByMark breaks ONE_LEADER;
             without_crash_release_names_version: CrashReleaseNamesVersion breaks ONE_LEADER;
         }
+    }
+    mod long {
         a_pause_replaces_no_leader_that_works: holding {
             without_hold_after_work: HoldAfterWork breaks ONE_LEADER;
             without_only_hold_is_replaced: OnlyHoldIsReplaced breaks ONE_LEADER;
@@ -276,8 +278,6 @@ situations! {
         setting_an_api_servers_clock_steals_nothing: server_clock_set {
             without_server_clock_proves_nothing: ServerClockProvesNothing breaks ONE_LEADER;
         }
-    }
-    mod long {
         contenders_that_give_up_leave_nothing_behind: releasing {
             without_drop_releases: DropReleases breaks FREE;
             without_release_after_work: ReleaseAfterWork breaks ONE_LEADER;

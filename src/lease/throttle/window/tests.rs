@@ -93,14 +93,6 @@ async fn led_and_lost(servers: &[(u32, u64, u64)]) -> (u32, u32) {
 
 const HEALTHY: (u32, u64, u64) = (1000, 5, 5);
 
-#[tokio::test(start_paused = true)]
-async fn streams_that_need_one_and_a_half_times_the_capacity_are_all_kept() {
-    assert_eq!(
-        led_and_lost(&[HEALTHY, (100, 5, 300), (100, 5, 300)]).await,
-        (750, 0)
-    );
-}
-
 mod long {
     use super::*;
 
@@ -136,5 +128,13 @@ mod long {
         ] {
             assert_eq!(led_and_lost(&vec![server; phases]).await, (750, 0), "{server:?}");
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn streams_that_need_one_and_a_half_times_the_capacity_are_all_kept() {
+        assert_eq!(
+            led_and_lost(&[HEALTHY, (100, 5, 300), (100, 5, 300)]).await,
+            (750, 0)
+        );
     }
 }
