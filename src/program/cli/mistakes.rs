@@ -4,7 +4,7 @@ use std::ffi::OsString;
 
 use clap::{
     Command,
-    error::{ContextKind, ErrorKind},
+    error::{ContextKind, ContextValue, ErrorKind},
 };
 
 use crate::{
@@ -22,6 +22,12 @@ pub(super) fn explain(mut error: clap::Error, command: &Command, args: &[OsStrin
     if let Some(advice) = advice {
         return note(advice);
     }
+    if error.kind() == ErrorKind::InvalidSubcommand
+        && let Some(ours) = args.get(1).and_then(|name| synonym(name.to_str()?))
+    {
+        let ours = ContextValue::String(ours.to_owned());
+        error.insert(ContextKind::SuggestedSubcommand, ours);
+    }
     // For an unknown option, clap suggests `-- --timeout`, which would make it the name of a stream or the command of `run`.
     if error
         .get(ContextKind::InvalidArg)
@@ -31,6 +37,19 @@ pub(super) fn explain(mut error: clap::Error, command: &Command, args: &[OsStrin
     }
     // Ignore a failed write, because the pipe may be closed, as in `leasewarden --help | head -1`.
     let _ = error.print();
+}
+
+/// Our subcommand for another tool's word. clap goes by the spelling, and would suggest `history` for both `list` and `stop`.
+fn synonym(theirs: &str) -> Option<&'static str> {
+    Some(match theirs {
+        "list" | "ls" | "get" | "show" | "describe" => "status",
+        "lock" | "acquire" | "lead" | "elect" | "exec" | "start" => "run",
+        "unlock" => "release",
+        "unpause" | "unsuspend" | "unfreeze" | "uncordon" | "continue" => "resume",
+        "stop" | "suspend" | "freeze" | "cordon" => "pause",
+        "move" | "failover" | "switchover" | "handover" | "stepdown" | "resign" => "transfer",
+        _ => return None,
+    })
 }
 
 /// The advice for a subcommand that this operating system lacks.

@@ -46,17 +46,22 @@ async fn refuses(command: &mut Command, code: i32, says: &str) {
 }
 
 #[tokio::test]
-async fn an_unknown_subcommand_leads_to_a_similar_one_or_to_the_help() {
-    for (line, says) in [
-        ("list", "--help"),
-        ("lock orders", "--help"),
-        ("unlock", "--help"),
-        ("unpause orders", "--help"),
-        ("stop orders", "--help"),
-        ("failover orders", "--help"),
-        ("historyy", "a similar subcommand exists: 'history'"),
+async fn the_words_of_other_tools_lead_to_our_subcommand() {
+    for (theirs, ours) in [
+        ("list", "status"),
+        ("lock orders", "run"),
+        ("unlock", "release"),
+        ("unpause orders", "resume"),
+        ("stop orders", "pause"),
+        ("failover orders", "transfer"),
+        ("historyy", "history"),
     ] {
-        refuses(&mut command(line, ""), 2, says).await;
+        refuses(
+            &mut command(theirs, ""),
+            2,
+            &format!("a similar subcommand exists: '{ours}'"),
+        )
+        .await;
     }
 }
 
