@@ -82,6 +82,59 @@ async fn the_admin_of_a_namespace_gets_one_line_about_the_cluster_and_the_ttl_of
 }
 
 #[tokio::test]
+async fn a_policy_that_refuses_leases_is_found_by_a_dry_run() {
+    let place = Place::new("doctor-policy").await;
+    granted(&place.ns.locks(), "orders", "a", secs(7200)).await;
+    let before = place.ns.lease("orders").await;
+    for arguments in [
+        &["doctor", "--ttl", TTL, "orders"],
+        &["doctor", "--ttl", TTL, "new"],
+    ] {
+        place.run(arguments).await.assert(0, "ok    all permissions");
+    }
+    assert_eq!(place.ns.lease("orders").await, before);
+    assert_eq!(place.ns.lease_if_any("new").await, None);
+
+    let (name, version) = (place.ns.name(), "admissionregistration.k8s.io/v1");
+    let rule = json!({
+        "apiGroups": ["coordination.k8s.io"], "apiVersions": ["*"], "resources": ["leases"], "operations": ["CREATE", "UPDATE"],
+    });
+    let here = json!({"matchLabels": {"kubernetes.io/metadata.name": name}});
+    let objects = json!({"apiVersion": "v1", "kind": "List", "items": [
+        {
+            "apiVersion": version, "kind": "ValidatingAdmissionPolicy", "metadata": {"name": name},
+            "spec": {
+                "matchConstraints": {"resourceRules": [rule], "namespaceSelector": here},
+                "validations": [{"expression": "false", "message": "this namespace is frozen"}],
+            },
+        },
+        {
+            "apiVersion": version, "kind": "ValidatingAdmissionPolicyBinding", "metadata": {"name": name},
+            "spec": {"policyName": name, "validationActions": ["Deny"]},
+        },
+    ]});
+    let plane = ControlPlane::shared().await;
+    plane.apply_yaml(&objects.to_string()).await.unwrap();
+    for stream in [&[][..], &["orders"], &["new"]] {
+        eventually("doctor names the policy", async || {
+            let printed = place.run(&[&["doctor", "--ttl", TTL], stream].concat()).await;
+            let is_named = printed.code() == Some(1) && printed.stdout.contains("this namespace is frozen");
+            is_named.then_some(()).ok_or(printed)
+        })
+        .await;
+    }
+    // Unlike the other objects, these would outlive the namespace.
+    let delete = [
+        "delete",
+        "validatingadmissionpolicy,validatingadmissionpolicybinding",
+        name,
+    ];
+    output(&mut leasewarden_harness::kubectl(plane, &delete))
+        .await
+        .success();
+}
+
+#[tokio::test]
 async fn an_unreachable_cluster_is_a_finding() {
     let place = Place::new("doctor-unreachable").await;
     place.proxy.cut_all();
@@ -104,62 +157,4 @@ async fn a_store_that_does_not_run_gets_a_fix() {
     let redis = format!("redis+unix://{}/redis.sock", folder.path().display());
     let mut doctor = leasewarden_harness::leasewarden(&["doctor", "--store", &redis]);
     output(&mut doctor).await.assert(1, "Check that the store runs");
-}
-
-mod long {
-    use super::*;
-
-    #[tokio::test]
-    async fn a_policy_that_refuses_leases_is_found_by_a_dry_run() {
-        let place = Place::new("doctor-policy").await;
-        granted(&place.ns.locks(), "orders", "a", secs(7200)).await;
-        let before = place.ns.lease("orders").await;
-        for arguments in [
-            &["doctor", "--ttl", TTL, "orders"],
-            &["doctor", "--ttl", TTL, "new"],
-        ] {
-            place.run(arguments).await.assert(0, "ok    all permissions");
-        }
-        assert_eq!(place.ns.lease("orders").await, before);
-        assert_eq!(place.ns.lease_if_any("new").await, None);
-
-        let (name, version) = (place.ns.name(), "admissionregistration.k8s.io/v1");
-        let rule = json!({
-            "apiGroups": ["coordination.k8s.io"], "apiVersions": ["*"], "resources": ["leases"], "operations": ["CREATE", "UPDATE"],
-        });
-        let here = json!({"matchLabels": {"kubernetes.io/metadata.name": name}});
-        let objects = json!({"apiVersion": "v1", "kind": "List", "items": [
-            {
-                "apiVersion": version, "kind": "ValidatingAdmissionPolicy", "metadata": {"name": name},
-                "spec": {
-                    "matchConstraints": {"resourceRules": [rule], "namespaceSelector": here},
-                    "validations": [{"expression": "false", "message": "this namespace is frozen"}],
-                },
-            },
-            {
-                "apiVersion": version, "kind": "ValidatingAdmissionPolicyBinding", "metadata": {"name": name},
-                "spec": {"policyName": name, "validationActions": ["Deny"]},
-            },
-        ]});
-        let plane = ControlPlane::shared().await;
-        plane.apply_yaml(&objects.to_string()).await.unwrap();
-        for stream in [&[][..], &["orders"], &["new"]] {
-            eventually("doctor names the policy", async || {
-                let printed = place.run(&[&["doctor", "--ttl", TTL], stream].concat()).await;
-                let is_named =
-                    printed.code() == Some(1) && printed.stdout.contains("this namespace is frozen");
-                is_named.then_some(()).ok_or(printed)
-            })
-            .await;
-        }
-        // Unlike the other objects, these would outlive the namespace.
-        let delete = [
-            "delete",
-            "validatingadmissionpolicy,validatingadmissionpolicybinding",
-            name,
-        ];
-        output(&mut leasewarden_harness::kubectl(plane, &delete))
-            .await
-            .success();
-    }
 }

@@ -165,7 +165,8 @@ async fn a_slow_plugin_runs_once_for_all_clients_of_the_operator() {
     let file = access.write_kubeconfig(&only(&plugin));
     let environment = [("KUBECONFIG", file.to_str().unwrap())];
     let mut operator = access.command(&built("leasewarden"), &environment);
-    let lease = "leasewarden-operator";
+    // Not the usual name: `doctor` in other tests would find this Lease, and report a stopped operator.
+    let lease = "operator-with-a-plugin";
     operator.args(["operator", "--leader-election-namespace", access.ns.name()]);
     operator.args(["--leader-election-lease-name", lease]);
     operator.args(["--metrics-bind-address=", "--health-probe-bind-address="]);
