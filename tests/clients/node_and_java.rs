@@ -11,7 +11,7 @@
 
 use std::time::Duration;
 
-use leasewarden_harness::{Process, Signal, eventually, output};
+use leasewarden_harness::{Process, Signal, eventually, is_stopped, output};
 use serde_json::Value;
 use tokio::time::sleep;
 
@@ -169,6 +169,8 @@ async fn a_job_does_not_wait_for_a_server_that_stands_still(client: Client) {
     replica.write("\n");
     replica.prints("job").await;
     sidecar.signal(Signal::STOP);
+    // A thread that still runs could send the first line, after which the client rightly waits longer.
+    eventually("the server stands still", async || is_stopped(sidecar.id())).await;
     replica.write("\n");
     // This outlasts the hold, but not the 15 s for which other calls wait.
     sleep(Duration::from_secs(12)).await;
