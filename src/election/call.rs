@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 use crate::lock::LastError;
 
-/// What a caller does under its lock.
+/// The kind of work that runs under a lock.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum WorkKind {
     /// Work that runs until it is asked to stop.

@@ -83,7 +83,7 @@ pub(super) struct Work {
     pub(super) urgent: Notify,
 }
 
-/// What the work and its runner have said so far. Only [`Work`] decides the outcome.
+/// The reports of the work and its runner so far. Only [`Work`] decides the outcome.
 #[derive(Debug, Default)]
 pub(super) struct Facts {
     pub(super) has_ended: bool,
