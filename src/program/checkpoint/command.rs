@@ -51,7 +51,6 @@ use crate::{
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub(crate) struct Args {
     /// The stream.
-    #[arg(value_name = "STREAM")]
     stream: StreamName,
 
     /// Skip the event that blocks the stream, or go on after a drop or a rename.

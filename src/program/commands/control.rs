@@ -39,7 +39,6 @@ use crate::{
 #[command(verbatim_doc_comment)]
 pub(crate) struct Transfer {
     /// The stream.
-    #[arg(value_name = "STREAM")]
     stream: StreamName,
 
     /// The standby that should lead, as `leasewarden status -o wide` names it. It must run with --spread. Default: the next in line.
@@ -76,7 +75,6 @@ pub(crate) struct Transfer {
 #[command(verbatim_doc_comment)]
 pub(crate) struct Pause {
     /// The stream.
-    #[arg(value_name = "STREAM")]
     stream: StreamName,
 
     /// Why you pause it, for others to read.
@@ -111,7 +109,6 @@ pub(crate) struct Pause {
 #[command(verbatim_doc_comment)]
 pub(crate) struct Resume {
     /// The stream.
-    #[arg(value_name = "STREAM")]
     stream: StreamName,
 
     /// Also end a pause that comes from spec.paused of a ChangeStreamLeader. Use this only if no operator runs.

@@ -48,7 +48,6 @@ const LONGEST_CHECK: Duration = Duration::from_secs(3600);
 #[command(verbatim_doc_comment)]
 pub(crate) struct Args {
     /// The stream.
-    #[arg(value_name = "STREAM")]
     stream: StreamName,
 
     /// Do not ask for confirmation. Scripts need this, because they have no terminal.

@@ -25,7 +25,6 @@ use crate::{
 #[command(verbatim_doc_comment)]
 pub(crate) struct Args {
     /// The stream.
-    #[arg(value_name = "STREAM")]
     stream: StreamName,
 
     /// The fencing token that the leader got with the lock. `leasewarden run` passes it to the command as LEASEWARDEN_TOKEN.

@@ -41,7 +41,6 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 #[command(verbatim_doc_comment)]
 pub(crate) struct Args {
     /// The stream. It need not exist yet.
-    #[arg(value_name = "STREAM")]
     stream: StreamName,
 
     /// The condition: working, held, free, holder=NAME, or state=STATE. NAME is the name of a Pod, or an instance id as `leasewarden who`

@@ -19,7 +19,6 @@ use crate::{
 #[command(verbatim_doc_comment)]
 pub(crate) struct Args {
     /// The stream.
-    #[arg(value_name = "STREAM")]
     stream: StreamName,
 
     #[command(flatten)]
