@@ -2,8 +2,6 @@
 //!
 //! Options that many subcommands share stand once, and each subcommand names those that it takes.
 
-use std::fmt::Write;
-
 use clap::{Arg, ArgAction, Args, Command};
 
 use crate::program::{log::Log, options::store::Store};
@@ -38,19 +36,16 @@ pub(super) fn page(mut program: Command) -> String {
         .help_template("{options}");
     program = program.disable_help_subcommand(true);
     program.build();
-    let mut index = "| command | purpose |\n|---|---|\n".to_owned();
-    let mut sections = String::new();
-    for command in program.get_subcommands().filter(|command| !command.is_hide_set()) {
+    let row_and_section = |command: &Command| {
         let name = command.get_name();
         let about = command.get_about().map_or_default(ToString::to_string);
-        // Writing to a text cannot fail.
-        let _ = writeln!(index, "| [`{name}`](#leasewarden-{name}) | {about} |");
-        let _ = write!(
-            sections,
-            "\n## leasewarden {name}\n\n{}",
-            section(command.clone(), &common)
-        );
-    }
+        let row = format!("| [`{name}`](#leasewarden-{name}) | {about} |\n");
+        let text = section(command.clone(), &common);
+        (row, format!("\n## leasewarden {name}\n\n{text}"))
+    };
+    let visible = program.get_subcommands().filter(|command| !command.is_hide_set());
+    let (rows, sections): (String, String) = visible.map(row_and_section).unzip();
+    let index = format!("| command | purpose |\n|---|---|\n{rows}");
     format!("{HEADER}{index}{COMMON}{}{sections}", help(common))
 }
 
