@@ -32,16 +32,14 @@ impl<B: DeserializeOwned, S: Send + Sync> FromRequest<S> for Post<B> {
         let (mut head, body) = request.into_parts();
         let StreamPath(stream) = StreamPath::from_request_parts(&mut head, state).await?;
         let refuse = |status, detail| Problem::new(status, Code::BadRequest, detail);
-        let body = timeout(BODY_TIMEOUT, to_bytes(body, BODY_MAX)).await;
-        let body = body
-            .map_err(|_| {
-                let text = format!("the body did not arrive within {BODY_TIMEOUT:?}");
-                refuse(StatusCode::REQUEST_TIMEOUT, text)
-            })?
-            .map_err(|_| {
-                let text = format!("the body is incomplete, or longer than {BODY_MAX} bytes");
-                refuse(StatusCode::PAYLOAD_TOO_LARGE, text)
-            })?;
+        let Ok(body) = timeout(BODY_TIMEOUT, to_bytes(body, BODY_MAX)).await else {
+            let text = format!("the body did not arrive within {BODY_TIMEOUT:?}");
+            return Err(refuse(StatusCode::REQUEST_TIMEOUT, text));
+        };
+        let Ok(body) = body else {
+            let text = format!("the body is incomplete, or longer than {BODY_MAX} bytes");
+            return Err(refuse(StatusCode::PAYLOAD_TOO_LARGE, text));
+        };
         let body = if body.is_empty() { &b"{}"[..] } else { &body };
         let body = serde_json::from_slice(body).map_err(|error| {
             Problem::bad_request(format!(
