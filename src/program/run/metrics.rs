@@ -121,12 +121,8 @@ impl Collector for Metrics {
         let (is_lost, has_stalled) = leaderships.lost_or_stalled();
         let help = "1 if this instance leads the stream.";
         let leads = leaderships.present.is_some() && !is_lost && !has_stalled;
-        ConstGauge::new(i64::from(leads)).encode(encoder.encode_descriptor(
-            "stream_leader",
-            help,
-            None,
-            MetricType::Gauge,
-        )?)?;
+        let metric = encoder.encode_descriptor("stream_leader", help, None, MetricType::Gauge)?;
+        ConstGauge::new(i64::from(leads)).encode(metric)?;
         for (name, help, count) in [
             (
                 "leadership_lost",
