@@ -127,15 +127,11 @@ impl<C> Pool<C> {
             self.replace();
         }
         let is_free = |entry: &Entry<C>| Arc::strong_count(&entry.connection) <= REQUESTS;
-        let index = self
-            .entries
-            .iter()
-            .position(is_free)
-            .unwrap_or(self.entries.len());
-        if index == self.entries.len() {
-            self.entries.push(Entry::new(Arc::new(open(index == 0))));
-        }
-        let entry = &mut self.entries[index];
+        let is_first = self.entries.is_empty();
+        let entry = match self.entries.iter().position(is_free) {
+            Some(index) => &mut self.entries[index],
+            None => self.entries.push_mut(Entry::new(Arc::new(open(is_first)))),
+        };
         entry.unanswered_since.get_or_insert(now);
         pending(Arc::clone(&entry.connection))
     }
