@@ -17,7 +17,7 @@ use std::{
 };
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
-use http::{HeaderMap, Method, Request, StatusCode, header};
+use http::{HeaderMap, Method, Request, StatusCode, header, response::Parts};
 use http_body_util::{BodyExt, Limited};
 use kube::{
     api::{GetParams, PostParams},
@@ -245,20 +245,15 @@ impl Api {
             Err(error) => log.end(error),
         }
         let (head, body) = reply.map_err(LockError::Unknown)?;
-        self.classify(method, name, head.status, server_time(&head.headers), &body)
+        self.classify(method, name, &head, &body)
     }
 
     /// Turns an HTTP response into a [`Reply`]. An error code is trusted only if the body is a `Status`, which comes from the API server
     /// itself. A plain 404 may come from a proxy.
-    fn classify(
-        &self,
-        method: &Method,
-        name: &str,
-        code: StatusCode,
-        date: Option<SystemTime>,
-        body: &[u8],
-    ) -> Reply<Failure> {
+    fn classify(&self, method: &Method, name: &str, head: &Parts, body: &[u8]) -> Reply<Failure> {
+        let code = head.status;
         if code.is_success() {
+            let date = server_time(&head.headers);
             return match serde_json::from_slice::<Lease>(body) {
                 Ok(lease) if lease.metadata.name == name => Ok(Some(Box::new(Lease { date, ..lease }))),
                 _ => unusable(code, body),
