@@ -210,13 +210,9 @@ impl Backend for LeaseLockService {
             let expires = {
                 let known = stream.known();
                 let holder = known.lease.as_ref().and_then(Lease::holder_who_may_act);
-                if holder.is_some() && self.clock.now() < known.expires() {
-                    tell(holder);
-                    known.expires()
-                } else {
-                    tell(None);
-                    Moment::NEVER
-                }
+                let holder = holder.filter(|_| self.clock.now() < known.expires());
+                tell(holder);
+                holder.map_or(Moment::NEVER, |_| known.expires())
             };
             tokio::select! {
                 () = changed => {}

@@ -82,16 +82,13 @@ impl LeaseLockService {
             }
             None => _ = seen.known.learn_missing(now, version),
         }
+        let twin_lease = seen.known.lease.as_ref();
         let contender = InstanceState::new(id.clone(), String::new());
         // A stream may be paused on both Leases at once, because a pause does no work.
         let conflicts = |holder: &str| !Holder::of(holder).is_pause() || !Holder::of(id.as_str()).is_pause();
         match seen.known.decide(now, wall, &contender, Operation::Acquire, true) {
             Step::Done(Err(ref error @ LockError::Held { ref holder, .. })) if conflicts(holder) => {
-                let is_foreign = seen
-                    .known
-                    .lease
-                    .as_ref()
-                    .is_some_and(|lease| lease.term().is_none());
+                let is_foreign = twin_lease.is_some_and(|lease| lease.term().is_none());
                 let problem = if is_foreign && self.naming == Naming::Derived {
                     "by another tool, so this process stands by. If that tool does other work, rename the stream. To share the lock, use"
                 } else {
@@ -113,7 +110,6 @@ impl LeaseLockService {
             seen.next_poll = now + POLL;
             return Err(error.clone());
         }
-        let lease = seen.known.lease.as_ref();
-        Ok(lease.and_then(|lease| lease.token().ok().flatten()))
+        Ok(twin_lease.and_then(|lease| lease.token().ok().flatten()))
     }
 }
