@@ -2,7 +2,7 @@
 
 use std::{fmt::Debug, future::ready, time::Duration};
 
-use futures_util::{Stream, StreamExt, stream::unfold};
+use futures_util::{Stream, StreamExt, TryStreamExt, stream::unfold};
 use kube::{
     Api, Resource, ResourceExt,
     core::DeserializeGuard,
@@ -67,14 +67,9 @@ where
         }
         Some((event, (events, start, retries)))
     });
-    events.filter_map(move |event| {
-        ready(
-            event
-                .map(|event| readable(event, &store))
-                .map_err(problem)
-                .transpose(),
-        )
-    })
+    events
+        .map_err(problem)
+        .try_filter_map(move |event| ready(Ok(readable(event, &store))))
 }
 
 #[derive(Default)]
