@@ -234,18 +234,12 @@ fn judge(webhook: &ValidatingWebhook, kind: &str, ttl: Ttl) -> Finding {
     // A leader renews after a third of the TTL, and needs time for a second try.
     let is_slow = limit > ttl.as_duration() / 4;
     // The webhook's selectors or conditions may exclude Leases. We only check whether it has any, and do not evaluate them.
-    let selectors = [&webhook.namespace_selector, &webhook.object_selector];
-    let has_conditions = webhook
-        .match_conditions
-        .as_ref()
-        .is_some_and(|list| !list.is_empty())
-        || selectors
-            .into_iter()
-            .flatten()
-            .any(|selector| *selector != LabelSelector::default());
+    let mut selectors = webhook.namespace_selector.iter().chain(&webhook.object_selector);
+    let has_selectors = selectors.any(|selector| *selector != LabelSelector::default());
+    let conditions = webhook.match_conditions.as_deref().unwrap_or_default();
     match (may_refuse, is_slow) {
         (false, false) => Fine(format!("{text}, but cannot keep a leader from renewing in time")),
-        _ if has_conditions => Hint(format!(
+        _ if has_selectors || !conditions.is_empty() => Hint(format!(
             "{text}, unless its selectors or conditions exclude Leases. If they do not: {advice}"
         )),
         (true, _) => Fix(format!(

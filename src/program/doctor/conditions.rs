@@ -45,12 +45,10 @@ pub(super) async fn crash_takeover(streams: &LeaseReader, leases: &[ObservedLeas
     };
     let conditions: HashMap<_, _> = objects
         .iter()
-        .filter_map(|object| object.status.as_ref())
-        .filter_map(|status| {
-            status
-                .lease_name
-                .as_ref()
-                .zip(resource::condition(status, CRASH_TAKEOVER))
+        .filter_map(|object| {
+            let status = object.status.as_ref()?;
+            let condition = resource::condition(status, CRASH_TAKEOVER)?;
+            Some((status.lease_name.as_ref()?, condition))
         })
         .collect();
     let mut results = BTreeMap::<_, Vec<_>>::new();

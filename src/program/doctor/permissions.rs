@@ -7,7 +7,7 @@ use k8s_openapi::{
     api::{authorization::v1::SelfSubjectRulesReview, coordination::v1::Lease},
     apimachinery::pkg::apis::meta::v1::MicroTime,
 };
-use kube::{Api, api::PostParams};
+use kube::{Api, ResourceExt, api::PostParams};
 
 use crate::{
     lease::{Access, protocol::wire::LABELS},
@@ -92,11 +92,9 @@ async fn dry_run(access: &Access<'_>, name: Option<&str>) -> kube::Result<()> {
     let mut lease = Lease::default();
     lease.metadata.name = name.map(str::to_owned);
     lease.metadata.generate_name = name.is_none().then(|| "leasewarden-doctor-".to_owned());
-    lease.metadata.labels = Some(
-        LABELS
-            .map(|(key, value)| (key.to_owned(), value.to_owned()))
-            .into(),
-    );
+    for (key, value) in LABELS {
+        lease.labels_mut().insert(key.to_owned(), value.to_owned());
+    }
     unless_overtaken(leases.create(&dry_run, &lease).await)
 }
 
