@@ -137,10 +137,9 @@ impl Admin for RedisAdmin {
 
 impl RedisAdmin {
     pub(crate) fn new(locks: RedisLockService) -> Self {
-        let listed_as_free = Mutex::default();
         Self {
             locks,
-            listed_as_free,
+            listed_as_free: Mutex::default(),
         }
     }
 

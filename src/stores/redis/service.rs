@@ -224,13 +224,11 @@ impl RedisLockService {
         if let (true, _, _, _, _, token, ..) = answer {
             return Ok(Grant::new(sent, ttl, FencingToken::new(token)));
         }
-        Err(
-            match self.learn(request.stream, answer).and_then(StoredLock::record) {
-                Some(lock) if lock.holder == instance.as_str() => LockError::NotHeld(NotHeld::Expired),
-                Some(lock) if !lock.expired => held(lock),
-                _ => LockError::NotHeld(NotHeld::Released),
-            },
-        )
+        match self.learn(request.stream, answer).and_then(StoredLock::record) {
+            Some(lock) if lock.holder == instance.as_str() => Err(LockError::NotHeld(NotHeld::Expired)),
+            Some(lock) if !lock.expired => Err(held(lock)),
+            _ => Err(LockError::NotHeld(NotHeld::Released)),
+        }
     }
 }
 
