@@ -127,16 +127,13 @@ impl Requests {
 
     /// Why the API server refuses requests for one of these resources, if it does.
     pub(crate) fn refusal(&self, namespace: &str, resources: &[&str]) -> Option<String> {
-        let failing = lock(&self.failing);
-        let own = failing.iter().filter(|(kind, _)| {
+        let is_asked = |kind: &RequestKind| {
             kind.namespace.as_deref() == Some(namespace) && resources.contains(&kind.resource.as_str())
-        });
-        let mut current = own
-            .map(|(_, failure)| failure)
-            .filter(|failure| failure.is_current());
-        current.find_map(|failure| match &failure.problem {
-            Problem::Refused(text) => Some(text.clone()),
-            Problem::Transient(_) => None,
+        };
+        let failing = lock(&self.failing);
+        failing.iter().find_map(|(kind, failure)| match &failure.problem {
+            Problem::Refused(text) if is_asked(kind) && failure.is_current() => Some(text.clone()),
+            _ => None,
         })
     }
 
