@@ -48,25 +48,20 @@ impl Labeler {
         let own = variable("POD_NAME").ok_or_else(|| usage(advice))?;
         let locks = &store.locks;
         let config = locks.cluster.config().await?;
+        let lease_namespace = locks.namespace.as_ref().unwrap_or(&config.default_namespace);
         let names = match store.identity()? {
             Some(identity) => Names {
                 place: lease_name(&identity),
                 naming: Naming::Derived,
             },
             None => Names {
-                place: locks
-                    .namespace
-                    .as_ref()
-                    .unwrap_or(&config.default_namespace)
-                    .clone(),
+                place: lease_namespace.clone(),
                 naming: Naming::new(locks.name_prefix.as_deref(), locks.exact_name)?,
             },
         };
         let client = crate::cluster::client(&config)?;
-        let api = Api::namespaced(
-            client,
-            &variable("POD_NAMESPACE").unwrap_or(config.default_namespace),
-        );
+        let pod_namespace = variable("POD_NAMESPACE").unwrap_or(config.default_namespace);
+        let api = Api::namespaced(client, &pod_namespace);
         Ok(Self {
             pods: Pods { api, own },
             only_label: only_stream.map(|stream| names.label(stream.as_str())),
