@@ -7,7 +7,6 @@
 
 use std::{
     fmt,
-    sync::Arc,
     time::{Duration, SystemTime},
 };
 
@@ -124,10 +123,7 @@ impl Clock for SystemClock {
 #[cfg(unix)]
 fn from_timespec(t: rustix::time::Timespec) -> Moment {
     // Time since boot is never negative, and nanoseconds are below 10^9.
-    Moment(Duration::new(
-        u64::try_from(t.tv_sec).unwrap_or(0),
-        u32::try_from(t.tv_nsec).unwrap_or(0),
-    ))
+    Moment(Duration::try_from(t).unwrap_or_default())
 }
 
 /// Clocks for tests begin here, so that a test can name earlier moments.
@@ -209,12 +205,12 @@ impl Clock for TokioClock {
 /// # Ok(()) }
 /// ```
 #[derive(Debug, Clone)]
-pub struct ManualClock(Arc<watch::Sender<(Moment, SystemTime)>>, Option<Handle>);
+pub struct ManualClock(watch::Sender<(Moment, SystemTime)>, Option<Handle>);
 
 impl ManualClock {
     /// Creates a clock that shows one hour after its origin. Its wall clock starts at the machine's time.
     pub fn new() -> Self {
-        Self(Arc::new(watch::Sender::new((START, SystemTime::now()))), paused())
+        Self(watch::Sender::new((START, SystemTime::now())), paused())
     }
 
     /// Moves the clock and its wall clock forward.
@@ -259,8 +255,7 @@ impl Clock for ManualClock {
 
 /// A random duration below `range`, so that many processes or streams do not act at the same time.
 pub(crate) fn random_below(range: Duration) -> Duration {
-    let random = fastrand::f64();
-    range.mul_f64(random)
+    range.mul_f64(fastrand::f64())
 }
 
 #[cfg(test)]

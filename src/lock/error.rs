@@ -1,6 +1,6 @@
 //! Errors: invalid input, and why a lock service did not do what it was asked.
 
-use std::time::SystemTime;
+use std::{iter::successors, time::SystemTime};
 
 use super::holder::Holder;
 
@@ -122,14 +122,12 @@ pub(crate) fn chain_of(
     show: impl Fn(&dyn std::error::Error) -> String,
 ) -> String {
     let mut text = show(error);
-    let mut source = error.source();
-    while let Some(error) = source {
-        let more = show(error);
+    for cause in successors(error.source(), |&cause| cause.source()) {
+        let more = show(cause);
         if !text.contains(&more) {
             text.push_str(": ");
             text.push_str(&more);
         }
-        source = error.source();
     }
     text
 }
