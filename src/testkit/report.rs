@@ -40,12 +40,9 @@ impl Report {
     /// # Panics
     /// In these cases. The message has the whole report.
     pub fn assert_passed(&self) {
-        let passed = self.count(|verdict| *verdict == Verdict::Passed);
-        let failed = self.count(|verdict| matches!(verdict, Verdict::Failed(_)));
-        assert!(
-            passed > 0 && failed == 0,
-            "the lock service breaks the contract\n{self}"
-        );
+        let passed = self.has(|verdict| *verdict == Verdict::Passed);
+        let failed = self.has(|verdict| matches!(verdict, Verdict::Failed(_)));
+        assert!(passed && !failed, "the lock service breaks the contract\n{self}");
     }
 
     /// Like [`assert_passed`](Self::assert_passed), but also fails if a case was skipped.
@@ -54,15 +51,12 @@ impl Report {
     /// In these cases. The message has the whole report.
     pub fn assert_all_passed(&self) {
         self.assert_passed();
-        let skipped = self.count(|verdict| matches!(verdict, Verdict::Skipped(_)));
-        assert!(skipped == 0, "cases were skipped\n{self}");
+        let skipped = self.has(|verdict| matches!(verdict, Verdict::Skipped(_)));
+        assert!(!skipped, "cases were skipped\n{self}");
     }
 
-    fn count(&self, counts: impl Fn(&Verdict) -> bool) -> usize {
-        self.results
-            .iter()
-            .filter(|result| counts(&result.verdict))
-            .count()
+    fn has(&self, is_wanted: impl Fn(&Verdict) -> bool) -> bool {
+        self.results.iter().any(|result| is_wanted(&result.verdict))
     }
 }
 
