@@ -164,11 +164,8 @@ impl Claims {
     }
 
     fn is_in_backoff(&mut self, now: Instant) -> bool {
-        if self
-            .backoff_until
-            .take_if(|until| now > *until + BACKOFF_MAX)
-            .is_some()
-        {
+        if self.backoff_until.is_some_and(|until| now > until + BACKOFF_MAX) {
+            self.backoff_until = None;
             self.failures = 0;
         }
         self.backoff_until.is_some_and(|until| now < until)

@@ -95,10 +95,8 @@ impl Replica {
             .values()
             .filter(|attempt| !attempt.is_finite && attempt.token.and(state.settled_at).is_some());
         led.filter_map(|attempt| {
-            Some((
-                attempt.stream.clone(),
-                state.view.standbys(attempt.stream.as_str())?.len(),
-            ))
+            let standbys = state.view.standbys(attempt.stream.as_str())?;
+            Some((attempt.stream.clone(), standbys.len()))
         })
         .collect()
     }
@@ -130,9 +128,8 @@ pub(crate) struct Seat {
 impl Seat {
     /// Completes at once if this replica is next in line. Otherwise, it completes when the lock has stayed free for a head start.
     pub(crate) async fn wait_for_turn(&self, stream: &StreamName, instance: &InstanceId) {
-        let (exchange, head_start) = (&self.replica.exchange, || {
-            self.replica.state().head_start(self.key)
-        });
+        let head_start = || self.replica.state().head_start(self.key);
+        let exchange = &self.replica.exchange;
         let store = &exchange.store;
         while !head_start().is_zero() {
             if store.looks_free(stream, instance).await {
