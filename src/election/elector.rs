@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     call::{Call, WorkKind},
-    events::{ElectionEvent, Listener},
+    events::ElectionEvent,
     instance::{Answer, Instance},
     leadership::Leadership,
     settings::Settings,
@@ -227,7 +227,7 @@ impl LeaderElector {
         mut self,
         listener: impl Fn(ElectionEvent) + Send + Sync + 'static,
     ) -> Self {
-        self.settings.listener = Listener(Some(Arc::new(listener)));
+        self.settings.listener = Some(Arc::new(listener));
         self
     }
 

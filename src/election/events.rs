@@ -41,15 +41,4 @@ pub enum ElectionEvent {
     },
 }
 
-type Callback = dyn Fn(ElectionEvent) + Send + Sync;
-
-#[derive(Clone, Default)]
-pub(super) struct Listener(pub(super) Option<Arc<Callback>>);
-
-impl Listener {
-    pub(super) fn notify(&self, event: impl FnOnce() -> ElectionEvent) {
-        if let Some(listener) = &self.0 {
-            listener(event());
-        }
-    }
-}
+pub(super) type Listener = Arc<dyn Fn(ElectionEvent) + Send + Sync>;

@@ -242,7 +242,7 @@ impl Instance {
 
     fn begin(&self, grant: Grant) -> (Leadership, watch::Sender<LeadershipState>) {
         let (stream, token) = (&self.stream, grant.token);
-        self.settings.listener.notify(|| ElectionEvent::Elected {
+        self.notify(|| ElectionEvent::Elected {
             stream: stream.clone(),
             token,
         });
@@ -271,12 +271,18 @@ impl Instance {
         }
     }
 
+    fn notify(&self, event: impl FnOnce() -> ElectionEvent) {
+        if let Some(listener) = &self.settings.listener {
+            listener(event());
+        }
+    }
+
     /// Passes the result of a request to the observers and the event callback.
     fn report_request(&self, operation: Operation, began: Instant, error: Option<&LockError>) {
         for observer in &self.shared.observers {
             observer.requested(operation, began, error);
         }
-        self.settings.listener.notify(|| ElectionEvent::Request {
+        self.notify(|| ElectionEvent::Request {
             stream: self.stream.clone(),
             operation,
             duration: began.elapsed(),

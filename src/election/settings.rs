@@ -17,7 +17,7 @@ pub(crate) struct Settings {
     pub(super) watchdog: Option<Duration>,
     /// `None` stands for the TTL.
     pub(super) drain_timeout: Option<Duration>,
-    pub(super) listener: Listener,
+    pub(super) listener: Option<Listener>,
 }
 
 impl Settings {
@@ -31,7 +31,7 @@ impl Settings {
             crash_takeover: None,
             watchdog: None,
             drain_timeout: None,
-            listener: Listener::default(),
+            listener: None,
         }
     }
 }

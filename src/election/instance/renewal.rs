@@ -105,7 +105,7 @@ impl Instance {
             let _ = Box::pin(timeout(drain_timeout, state.closed())).await;
             return None;
         }
-        self.settings.listener.notify(|| ElectionEvent::Released {
+        self.notify(|| ElectionEvent::Released {
             stream: self.stream.clone(),
         });
         Some(state.borrow().grant.valid_until)
@@ -248,9 +248,7 @@ impl Instance {
     fn report_lost(&self, state: &watch::Sender<LeadershipState>, stop: &Stop) {
         stop.signal.cancel();
         let lost = state.borrow().why_lost(&self.stream);
-        self.settings
-            .listener
-            .notify(|| ElectionEvent::Lost(lost.clone()));
+        self.notify(|| ElectionEvent::Lost(lost.clone()));
         log!(warn, target: ELECTION, %stream = self.stream, %instance = self.id, "{lost}");
     }
 
