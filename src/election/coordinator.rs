@@ -90,7 +90,7 @@ struct Entry {
 }
 
 /// One run of a stream, from its start until it has stopped.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 struct Run {
     stop: CancellationToken,
     /// Cancelled when the run has stopped.
@@ -327,13 +327,9 @@ impl LeaderElectionCoordinator {
         if entry.run.as_ref().is_some_and(Run::is_active) {
             return;
         }
-        let stop = CancellationToken::new();
-        let stopped = CancellationToken::new();
-        let run = Run {
-            stop: stop.clone(),
-            stopped: stopped.clone(),
-        };
-        let stopped = stopped.drop_guard();
+        let run = Run::default();
+        let stop = run.stop.clone();
+        let stopped = run.stopped.clone().drop_guard();
         let before = entry.run.replace(run).map(|before| before.stopped);
         let stream = Arc::clone(&entry.stream);
         let leaving = Arc::clone(&self.leaving);

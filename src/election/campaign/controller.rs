@@ -91,10 +91,7 @@ impl Election {
             let entered = election.0.state.borrow().enter();
             // A replaced controller has a stale cache, and can still get here: a new term may begin in the middle of its last
             // poll, and a controller that the user has spawned is never dropped.
-            if replaced.is_cancelled() {
-                return Box::pin(async { Ok(skipped) });
-            }
-            let Some((term, running)) = entered else {
+            let Some((term, running)) = entered.filter(|_| !replaced.is_cancelled()) else {
                 return Box::pin(async { Ok(skipped) });
             };
             term.progress_if_idle();

@@ -82,11 +82,12 @@ impl LeaderElectionCoordinator {
             () = signal => None,
         };
         log!(info, target: ELECTION, "shutting down, once the running work has finished");
+        let own_limit = shutdown_limit(self.elector.settings.drain_timeout);
         let stopped = async {
             match limit_of_caller {
                 // Another task has called `shutdown`, so only wait. A second call would override its pacing and its timeout.
                 Some(left) => join!(self.wait_until_stopped(left), self.elector.leave(left / 10)).0,
-                None => self.shutdown(self.shutdown_limit()).await,
+                None => self.shutdown(own_limit).await,
             }
         };
         let result = select! {
@@ -100,10 +101,6 @@ impl LeaderElectionCoordinator {
         }
         flush().await;
         Ok(result?)
-    }
-
-    fn shutdown_limit(&self) -> Duration {
-        shutdown_limit(self.elector.settings.drain_timeout)
     }
 
     async fn cancel_work_on(&self, signal: impl Future<Output = io::Result<()>>) -> Infallible {
