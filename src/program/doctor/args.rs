@@ -36,7 +36,6 @@ use crate::{
 #[command(verbatim_doc_comment)]
 pub(crate) struct Args {
     /// Check only this stream. Default: all streams, or the Leases that your Role lists in resourceNames.
-    #[arg(value_name = "STREAM")]
     pub(crate) stream: Option<StreamName>,
 
     /// Check the permissions of this user or service account. You need permission to impersonate it. Default: your own.

@@ -85,7 +85,6 @@ use crate::{
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub(crate) struct Args {
     /// The stream: a name that you choose for the work that only one replica may do at a time.
-    #[arg(value_name = "STREAM")]
     pub(crate) stream: StreamName,
 
     /// The command and its arguments.
