@@ -7,7 +7,7 @@
 //! | `shutdown` | drains the clients, and decides which locks are still granted meanwhile |
 //! | `app` | the state that all requests share |
 //! | `lead` | **keeps a lock renewed while a client's connection is open** |
-//! | `options`, `kind`, `compete` | read the options and the kind of work of a client of `lead`, and wait for its lock |
+//! | `options`, `compete` | read the options and the kind of work of a client of `lead`, and wait for its lock |
 //! | `session` | lets a plain lock keep its connection |
 //! | `work` | takes the progress and the outcome of a client's work |
 //! | `locks` | acquires, renews, releases and reads a lock |
