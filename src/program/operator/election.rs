@@ -67,6 +67,10 @@ impl Candidate {
             () = &mut stop => return Ok(()),
             () = create_hidden(client, &self.namespace, lease) => {}
         }
+        self.compete(lease, stop).await
+    }
+
+    async fn compete(&self, lease: &str, stop: impl Future<Output = ()>) -> anyhow::Result<()> {
         self.coordinator.start_all()?;
         let status = self.coordinator.watch(lease);
         let mut status = status.context("the election is not registered")?;
@@ -87,5 +91,34 @@ impl Candidate {
             "a reconcile has panicked. Please report that, with the log"
         );
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::pending;
+
+    use super::*;
+    use crate::{Leadership, lock::InMemoryLockService};
+
+    async fn reconcile(_: Leadership) {
+        panic!("a bug");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_panic_of_the_controllers_ends_the_election() {
+        let elector = LeaderElector::new(InMemoryLockService::new());
+        let coordinator = LeaderElectionCoordinator::without_placement(elector);
+        coordinator
+            .register("operator", DeploymentMode::SingleLeader, reconcile)
+            .unwrap();
+        let candidate = Candidate {
+            coordinator,
+            namespace: String::new(),
+        };
+        let election = candidate.compete("operator", pending());
+        let result = tokio::time::timeout(Duration::from_mins(10), election).await;
+        let error = result.unwrap().unwrap_err().to_string();
+        assert!(error.contains("has panicked"), "{error}");
     }
 }

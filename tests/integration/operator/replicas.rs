@@ -172,6 +172,21 @@ mod long {
     use super::*;
 
     #[tokio::test]
+    async fn nobody_can_pause_the_lock_of_the_replicas() {
+        let stage = Stage::empty("replica-pause").await;
+        let replica = stage.replica(&[LONG_TTL]);
+        leads(&replica).await;
+        // A leader that obeys would hand over within this time.
+        let pause = ["pause", "leasewarden-operator", "--reason=test", "--timeout=10s"];
+        output(&mut stage.ns.command(&pause))
+            .await
+            .assert(1, "is not paused");
+        leads(&replica).await;
+        let lease = stage.leases().get("leasewarden-operator").await.unwrap();
+        assert_eq!(lease.spec.unwrap().lease_transitions, Some(1));
+    }
+
+    #[tokio::test]
     async fn a_replica_that_takes_over_writes_what_the_last_one_could_not() {
         let stage = Stage::empty("replica-unwritten").await;
         let proxy = stage.ns.proxy();
