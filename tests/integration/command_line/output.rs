@@ -4,7 +4,7 @@
 
 use std::process::Stdio;
 
-use leasewarden_harness::http::Request;
+use leasewarden_harness::{built, command, http::Request};
 use serde_json::{Value, json};
 
 use super::*;
@@ -29,6 +29,20 @@ async fn a_closed_output_changes_no_exit_code() {
         let mut process = Process::start_uncaptured(place.ns.command(args).stdout(closed()).stderr(closed()));
         assert_eq!(process.code().await, Some(code), "{args:?}");
     }
+}
+
+#[tokio::test]
+async fn release_fails_if_it_cannot_ask_for_confirmation() {
+    let place = Place::new("closed-question").await;
+    granted(&place.ns.locks(), "orders", "a", secs(600)).await;
+    // It asks only on a terminal, which `script` makes. `wait` returns when the reader of the pipe has gone.
+    let shell = "bash -c 'exec 2> >(true); wait $!; $LEASEWARDEN release orders --force; echo code $?'";
+    let mut script = command("script");
+    script.args(["--quiet", "--command", shell, "typescript"]);
+    script.env("LEASEWARDEN", built("leasewarden"));
+    let printed = output(place.ns.configure(&mut script)).await.success();
+    assert_eq!(printed.trim(), "code 1");
+    assert_eq!(place.ns.lease("orders").await["spec"]["holderIdentity"], "a");
 }
 
 #[tokio::test]
