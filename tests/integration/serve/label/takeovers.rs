@@ -128,6 +128,21 @@ async fn without_the_permission_to_list_a_leader_labels_itself_and_warns_once() 
 }
 
 #[tokio::test]
+async fn errors_that_alternate_are_logged_once() {
+    let mut ns = with_pods("label-alternate", &["a", "former"]).await;
+    mark(&ns, "former", "orders", 0).await;
+    let proxy = ns.behind_proxy();
+    let rules = [http::StatusCode::BAD_REQUEST, http::StatusCode::NOT_FOUND].map(|status| {
+        let refusal = Fault::Respond(Canned::status(status, "Refused"));
+        proxy.rule(Match::get("/pods?").times(1), refusal)
+    });
+    let leader = run(&ns, "a", &["orders"]);
+    leader.logs("removed the label from former").await;
+    assert!(rules.iter().all(|rule| rule.fired() == 1));
+    assert_eq!(leader.stderr().matches("cannot remove the label").count(), 1);
+}
+
+#[tokio::test]
 async fn an_outage_is_not_blamed_on_a_permission() {
     let mut ns = with_pods("label-outage", &["a"]).await;
     let proxy = ns.behind_proxy();
