@@ -98,34 +98,28 @@ impl Table {
             }));
         }
         self.fit(rows);
+        let has_header = is_first || self.omitted() != omitted;
+        let header = has_header.then(|| header.iter().map(|&header| Some(header.to_owned())).collect());
+        let lines = header.iter().chain(rows).map(|row| self.render_row(row));
+        Vec::from_iter(lines).join("\n")
+    }
+
+    /// Each row is a table of its own, because comfy-table needs kilobytes for each row that it holds. The fixed widths align them.
+    fn render_row(&self, row: &Row) -> String {
         let mut table = comfy_table::Table::new();
-        if is_first || self.omitted() != omitted {
-            table.set_header(header);
-        }
-        for row in rows {
-            table.add_row(
-                self.columns
-                    .iter()
-                    .zip(row)
-                    .map(|(column, cell)| elide(&column.text(cell.as_deref()), column.width)),
-            );
-        }
+        let cells = self.columns.iter().zip(row);
+        table.add_row(cells.map(|(column, cell)| elide(&column.text(cell.as_deref()), column.width)));
         for (column, ours) in table.column_iter_mut().zip(&self.columns) {
             column.set_padding((0, GAP)).set_constraint(ours.constraint());
         }
-        let text = table.load_style(NOTHING).trim_fmt();
-        let cause = |row: &Row| Some(printable(self.columns.last()?.split(row.last()?.as_deref()?).1?));
-        let mut causes = table
-            .header()
-            .map(|_| None)
-            .into_iter()
-            .chain(rows.iter().map(cause));
-        let lines = text.lines().map(|line| match causes.next().flatten() {
-            None => line.to_owned(),
+        let line = table.load_style(NOTHING).trim_fmt();
+        let last = self.columns.last().zip(row.last());
+        let cause = last.and_then(|(column, cell)| column.split(cell.as_deref()?).1);
+        match cause.map(printable) {
+            None => line,
             Some(cause) if line.width() + cause.width() < self.limit => format!("{line} {cause}"),
             Some(cause) => format!("{line}\n{}", indented(cause, self.limit)),
-        });
-        Vec::from_iter(lines).join("\n")
+        }
     }
 
     /// Omits as few columns as it can, and takes room from the widest ones. If that is not enough, the terminal wraps the lines.
