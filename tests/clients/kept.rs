@@ -14,8 +14,9 @@ use std::{
 use futures_util::future::join_all;
 use leasewarden_harness::{Release, Signal, Store, eventually, http};
 use tokio::{
-    io::copy_bidirectional,
+    io::{AsyncReadExt, AsyncWriteExt, copy},
     net::{TcpListener, TcpStream},
+    select,
     time::sleep,
 };
 
@@ -44,8 +45,8 @@ async fn ask(program: &mut Program, command: &str, answer: &str) {
     assert_eq!(program.line().await, answer, "{}", program.stderr());
 }
 
-/// Forwards to the server. Returns its own URL, and the number of connections so far.
-async fn counting_proxy(server: &Server) -> (String, Arc<AtomicUsize>) {
+/// Forwards to the server, and delays each request. Returns its own URL, and the number of connections so far.
+async fn counting_proxy(server: &Server, delay: Duration) -> (String, Arc<AtomicUsize>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     let (address, connections) = (server.address.clone(), Arc::<AtomicUsize>::default());
@@ -55,7 +56,22 @@ async fn counting_proxy(server: &Server) -> (String, Arc<AtomicUsize>) {
             count.fetch_add(1, Relaxed);
             let mut server = TcpStream::connect(&address).await.unwrap();
             client.set_nodelay(true).and(server.set_nodelay(true)).unwrap();
-            tokio::spawn(async move { copy_bidirectional(&mut client, &mut server).await });
+            tokio::spawn(async move {
+                let ((mut requests, mut to_client), (mut replies, mut to_server)) =
+                    (client.split(), server.split());
+                let forward = async {
+                    let mut part = [0; 4096];
+                    while let length @ 1.. = requests.read(&mut part).await? {
+                        sleep(delay).await;
+                        to_server.write_all(&part[..length]).await?;
+                    }
+                    Ok(0)
+                };
+                select! {
+                    ended = forward => ended,
+                    ended = copy(&mut replies, &mut to_client) => ended,
+                }
+            });
         }
     });
     (url, connections)
@@ -76,7 +92,7 @@ async fn plain_locks_share_connections_and_report_no_progress() {
     for kept in PROGRAMS {
         let server = Server::on(Store::file());
         let _sidecar = server.start().await;
-        let (url, connections) = counting_proxy(&server).await;
+        let (url, connections) = counting_proxy(&server, Duration::ZERO).await;
         let mut program = start(kept, &url);
         ask(&mut program, &format!("lock {TIMES}"), "locked").await;
         ask(&mut program, &format!("pairs {TIMES}"), "paired").await;
@@ -90,6 +106,23 @@ async fn plain_locks_share_connections_and_report_no_progress() {
         program.close_stdin();
         assert_eq!(program.code().await, Some(0), "{kept:?}");
     }
+}
+
+/// Python leaves a late grant to a thread.
+#[tokio::test]
+async fn plain_locks_share_connections_to_a_slow_server_too() {
+    const TIMES: usize = 30;
+    join_all(PROGRAMS.map(async |kept| {
+        let server = Server::on(Store::file());
+        let _sidecar = server.start().await;
+        let (url, connections) = counting_proxy(&server, Duration::from_millis(120)).await;
+        let mut program = start(kept, &url);
+        for _ in 0..TIMES {
+            ask(&mut program, "lock 1", "locked").await;
+        }
+        assert!(connections.load(Relaxed) < TIMES, "{kept:?}: {connections:?}");
+    }))
+    .await;
 }
 
 #[tokio::test]
@@ -162,7 +195,7 @@ async fn a_child_of_python_or_of_uwsgi_keeps_no_lock_of_its_parent() {
 async fn a_child_that_python_knows_nothing_of_uses_its_own_connections() {
     let server = Server::on(Store::file());
     let _sidecar = server.start().await;
-    let (url, connections) = counting_proxy(&server).await;
+    let (url, connections) = counting_proxy(&server, Duration::ZERO).await;
     let mut parent = start(PROGRAMS[0], &url);
     fork(&mut parent, "fork-in-c").await;
     assert!(connections.load(Relaxed) > 2, "{connections:?}");

@@ -74,6 +74,8 @@ class Campaign:
         self._terms: Terms | None = None
         # Taken for good by the one who reads the remaining lines: a thread, or `close`.
         self._reader = Lock()
+        # Only for a session that has begun. The thread sets it when it has read the last line.
+        self._all_read: Latch | None = None
 
     def start(self, *, is_nested: bool) -> socket.socket | None:
         """Call `go_on` next. If this returns a socket, first wait briefly until that is readable."""
@@ -214,6 +216,8 @@ class Campaign:
                 # With a remote server, a short lock that has found no second connection would otherwise never have one.
                 if unread and self._until:
                     unread.keep_connection()
+                elif self._all_read:
+                    self._all_read.wait(BRIEF)
             finally:
                 self._disconnect(unread)
 
@@ -310,6 +314,9 @@ class Campaign:
             self._begin(line, until)
         if self._until:
             self._hold(terms)
+        if self._all_read:
+            terms.keep_connection()
+            self._all_read.set()
         self._closed.wait()
 
     def _first_valid(self, terms: Terms) -> tuple[Json, float]:
@@ -327,6 +334,7 @@ class Campaign:
             self.reports.instance = line["instance"]
             if not self.lost.is_set() and not self.is_shut_down():
                 self._until = until
+                self._all_read = Latch() if "session" in line else None
         # Otherwise the server hears of no progress, so a job leaves no hold, and another replica can run it.
         if self._until:
             self.reports.begin(line, self.remaining())

@@ -135,7 +135,11 @@ class Request:
         text = self._reply.read()
         if not self._reply.will_close:
             connection, self.socket = self.socket, None
-            self._pool.keep(connection, self._opened)
+            # If `abort` has still seen the socket, it would end the next lock on it.
+            if self._is_aborted:
+                connection.close()
+            else:
+                self._pool.keep(connection, self._opened)
         return text
 
     def call(self, limit: float) -> bytes:
