@@ -3,6 +3,7 @@
 use std::{
     collections::HashSet,
     io::{self, IsTerminal, Write},
+    iter::repeat_n,
 };
 
 use comfy_table::{ColumnConstraint, Width, presets::NOTHING};
@@ -104,19 +105,24 @@ impl Table {
         Vec::from_iter(lines).join("\n")
     }
 
-    /// Each row is a table of its own, because comfy-table needs kilobytes for each row that it holds. The fixed widths align them.
     fn render_row(&self, row: &Row) -> String {
-        let mut table = comfy_table::Table::new();
-        let cells = self.columns.iter().zip(row);
-        table.add_row(cells.map(|(column, cell)| elide(&column.text(cell.as_deref()), column.width)));
-        for (column, ours) in table.column_iter_mut().zip(&self.columns) {
-            column.set_padding((0, GAP)).set_constraint(ours.constraint());
+        let mut padded = String::new();
+        for (column, cell) in self
+            .columns
+            .iter()
+            .zip(row)
+            .filter(|(column, _)| !column.is_omitted)
+        {
+            let text = elide(&column.text(cell.as_deref()), column.width);
+            let spaces = column.width.saturating_sub(text.width()) + usize::from(GAP);
+            padded += &text;
+            padded.extend(repeat_n(' ', spaces));
         }
-        let line = table.load_style(NOTHING).trim_fmt();
+        let line = padded.trim_end();
         let last = self.columns.last().zip(row.last());
         let cause = last.and_then(|(column, cell)| column.split(cell.as_deref()?).1);
         match cause.map(printable) {
-            None => line,
+            None => line.to_owned(),
             Some(cause) if line.width() + cause.width() < self.limit => format!("{line} {cause}"),
             Some(cause) => format!("{line}\n{}", indented(cause, self.limit)),
         }
@@ -203,24 +209,14 @@ impl Column {
         };
         (NAME_MIN..self.width).find(tells_apart).unwrap_or(self.width)
     }
-
-    fn constraint(&self) -> ColumnConstraint {
-        if self.is_omitted {
-            return ColumnConstraint::Hidden;
-        }
-        fixed(self.width + usize::from(GAP))
-    }
-}
-
-fn fixed(width: usize) -> ColumnConstraint {
-    ColumnConstraint::Absolute(Width::Fixed(width.try_into().unwrap_or(u16::MAX)))
 }
 
 /// Breaks a text into indented lines of this width.
 fn indented(text: String, width: usize) -> String {
+    let width = ColumnConstraint::Absolute(Width::Fixed(width.try_into().unwrap_or(u16::MAX)));
     let mut table = comfy_table::Table::new();
     for column in table.add_row([text]).column_iter_mut() {
-        column.set_padding((GAP, 0)).set_constraint(fixed(width));
+        column.set_padding((GAP, 0)).set_constraint(width);
     }
     table.load_style(NOTHING).trim_fmt()
 }
