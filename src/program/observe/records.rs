@@ -51,9 +51,9 @@ fn counts(lock: &StoredLock) -> bool {
 async fn read_all(
     store: &dyn Admin,
     selection: &Selection,
-) -> Result<BTreeMap<StreamName, Observation>, LockError> {
+) -> Result<Vec<(StreamName, Observation)>, LockError> {
     if let Some(stream) = &selection.stream {
-        return Ok([(stream.clone(), read(store, stream).await?)].into());
+        return Ok(vec![(stream.clone(), read(store, stream).await?)]);
     }
     let records = store.records().await?.into_iter();
     Ok(records
@@ -114,7 +114,7 @@ async fn poll(
     selection: &Selection,
     known: &mut Vec<ObservedStream>,
 ) -> Result<Vec<ObservedStream>, LockError> {
-    let mut shown = read_all(store, selection).await?;
+    let mut shown = BTreeMap::from_iter(read_all(store, selection).await?);
     let mut traces = read_vanished(store, known, &mut shown).await?;
     let news = |stream: &ObservedStream| {
         (
