@@ -78,7 +78,7 @@ impl Table {
     /// Prints `header` only in the first call, and when a row displaces a column.
     pub(super) fn print(&mut self, header: &[&'static str], rows: &[Row]) -> io::Result<()> {
         let before = self.omitted();
-        writeln!(io::stdout(), "{}", self.render(header, rows))?;
+        write!(io::stdout(), "{}", self.render(header, rows))?;
         if self.omitted() != before {
             note(format!("add `| cat` to see {}", self.omitted().join(", ")));
         }
@@ -101,8 +101,8 @@ impl Table {
         self.fit(rows);
         let has_header = is_first || self.omitted() != omitted;
         let header = has_header.then(|| header.iter().map(|&header| Some(header.to_owned())).collect());
-        let lines = header.iter().chain(rows).map(|row| self.render_row(row));
-        Vec::from_iter(lines).join("\n")
+        let rows = header.iter().chain(rows);
+        rows.map(|row| self.render_row(row) + "\n").collect()
     }
 
     fn render_row(&self, row: &Row) -> String {

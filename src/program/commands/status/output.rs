@@ -13,7 +13,7 @@ use crate::{
     crd::StatusPolicy,
     lock::Holder,
     program::{
-        commands::table::Table,
+        commands::table::{Row, Table},
         observe::{Nodes, ObservedStream, Reader, observation::End, resource, state::StreamState},
         print::{between, note, short},
         text::{printable, printable_lines},
@@ -127,9 +127,10 @@ impl<'a> Printer<'a> {
         let has_lag = self.output == Output::Wide || rows.iter().any(|row| lag(row).is_some());
         self.has_standbys.get_or_insert(has_standbys);
         self.has_lag.get_or_insert(has_lag);
-        let cells = |row| self.cells(row, &nodes, now).into_iter().unzip();
-        let (headers, lines): (Vec<Vec<_>>, Vec<_>) = rows.iter().map(cells).unzip();
-        self.table.print(&headers[0], &lines)?;
+        let cells = |row| -> (Vec<_>, Row) { self.cells(row, &nodes, now).into_iter().unzip() };
+        let (header, _) = cells(&rows[0]);
+        let lines: Vec<_> = rows.iter().map(|row| cells(row).1).collect();
+        self.table.print(&header, &lines)?;
         if self.output == Output::Table {
             self.note_causes(rows, now);
         }
@@ -138,14 +139,13 @@ impl<'a> Printer<'a> {
 
     /// Prints why streams are failing, overdue or skipping events below the table, because a narrow table has no room for that.
     fn note_causes(&self, rows: &[ObservedStream], now: Timestamp) {
-        let states = rows.iter().map(|row| (row, row.state(now)));
-        let (failing, others): (Vec<_>, Vec<_>) =
-            states.partition(|(_, (state, _))| matches!(state, StreamState::Failing | StreamState::Overdue));
-        let skipping = others
-            .into_iter()
-            .filter(|(row, _)| row.recent_skips(now).is_some());
-        let mut troubled = failing.into_iter().chain(skipping);
-        for (row, (_, why)) in troubled.by_ref().take(CAUSES_MAX) {
+        let is_failing =
+            |row: &&ObservedStream| matches!(row.state(now).0, StreamState::Failing | StreamState::Overdue);
+        let only_skips = |row: &&ObservedStream| row.recent_skips(now).is_some() && !is_failing(row);
+        let failing = rows.iter().filter(is_failing);
+        let mut troubled = failing.chain(rows.iter().filter(only_skips));
+        for row in troubled.by_ref().take(CAUSES_MAX) {
+            let (_, why) = row.state(now);
             match row.namespace().filter(|_| self.all_namespaces) {
                 Some(namespace) => note(format!("{namespace}/{}: {why}", row.name)),
                 None => note(format!("{}: {why}", row.name)),
