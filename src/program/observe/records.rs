@@ -33,7 +33,7 @@ pub(super) async fn get(store: &dyn Admin, stream: &StreamName) -> Result<Observ
 }
 
 pub(super) async fn list(store: &dyn Admin, selection: &Selection) -> Result<Vec<ObservedStream>, LockError> {
-    let all = read_all(store, selection).await?.into_iter();
+    let all = read_all(store, selection).await?;
     Ok(all
         .map(|(stream, seen)| ObservedStream::of_record(stream.as_str(), &seen))
         .collect())
@@ -51,15 +51,17 @@ fn counts(lock: &StoredLock) -> bool {
 async fn read_all(
     store: &dyn Admin,
     selection: &Selection,
-) -> Result<Vec<(StreamName, Observation)>, LockError> {
-    if let Some(stream) = &selection.stream {
-        return Ok(vec![(stream.clone(), read(store, stream).await?)]);
-    }
-    let records = store.records().await?.into_iter();
-    Ok(records
-        .filter(|(_, lock)| counts(lock))
-        .map(|(stream, record)| (stream, Observation::of_record(Some(record))))
-        .collect())
+) -> Result<impl Iterator<Item = (StreamName, Observation)>, LockError> {
+    let (named, mut records) = match &selection.stream {
+        Some(stream) => (
+            Some((stream.clone(), read(store, stream).await?)),
+            BTreeMap::new(),
+        ),
+        None => (None, store.records().await?),
+    };
+    records.retain(|_, lock| counts(lock));
+    let observe = |(stream, record)| (stream, Observation::of_record(Some(record)));
+    Ok(records.into_iter().map(observe).chain(named))
 }
 
 /// Reads each lock again whose leader has vanished from `shown`. Redis may still know how that leader ended, and a list of MongoDB can miss
