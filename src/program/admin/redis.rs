@@ -193,7 +193,7 @@ impl RedisAdmin {
                 return Ok(None);
             }
         }
-        let lock = self.locks.stored(stream).await?;
+        let lock = self.locks.peek(stream).await?;
         Ok(lock.filter(|lock| {
             let holder = (!lock.is_released).then_some(&*lock.state.holder);
             !lock.state.expired || needs_attention(holder, lock.work.as_ref())

@@ -177,31 +177,24 @@ impl RedisLockService {
         Ok(self.learn(stream, self.read(stream).await?))
     }
 
+    /// Like `stored`, but does not remember the leader. Only an acquisition needs that, and a list may have thousands of leaders.
+    pub(crate) async fn peek(&self, stream: &StreamName) -> Result<Option<StoredLock>, LockError> {
+        self.read(stream).await.map(stored_lock)
+    }
+
     pub(super) async fn read(&self, stream: &StreamName) -> Result<Answer, LockError> {
         self.run("read", stream, "", SystemClock.now(), "").await
     }
 
     /// Returns the lock that a read or a refusal shows, and remembers its leader.
     fn learn(&self, stream: &StreamName, answer: Answer) -> Option<StoredLock> {
-        let (_, is_held, holder, acquired_at, expires_at, token, work, last_write) = answer;
-        let field = WorkField::read(&work, token);
-        if holder.is_empty() {
-            self.link.sightings.see_free(stream.as_str(), token);
-            return field.map(WorkField::released);
+        let (.., token, _, last_write) = answer;
+        let lock = stored_lock(answer);
+        match &lock {
+            Some(lock) if !lock.is_released => self.link.sightings.see(stream.as_str(), lock, last_write),
+            _ => self.link.sightings.see_free(stream.as_str(), token),
         }
-        let lock = StoredLock {
-            state: LockState {
-                holder,
-                acquired_at: time(acquired_at),
-                expires_at: time(expires_at),
-                token: FencingToken::new(token),
-                expired: !is_held,
-            },
-            is_released: false,
-            work: field.and_then(|field| field.work()),
-        };
-        self.link.sightings.see(stream.as_str(), &lock, last_write);
-        Some(lock)
+        lock
     }
 
     async fn claim(&self, request: &LockRequest<'_>, entry: &str) -> Result<Grant, LockError> {
@@ -235,6 +228,24 @@ impl RedisLockService {
 /// The reply of the script: whether it granted the lock, whether the lock was held before, and the record. The record's holder is empty if
 /// the lock is free. A grant comes without the field `work`.
 type Answer = (bool, bool, String, i64, i64, i64, Vec<u8>, LastWrite);
+
+fn stored_lock((_, is_held, holder, acquired_at, expires_at, token, work, _): Answer) -> Option<StoredLock> {
+    let field = WorkField::read(&work, token);
+    if holder.is_empty() {
+        return field.map(WorkField::released);
+    }
+    Some(StoredLock {
+        state: LockState {
+            holder,
+            acquired_at: time(acquired_at),
+            expires_at: time(expires_at),
+            token: FencingToken::new(token),
+            expired: !is_held,
+        },
+        is_released: false,
+        work: field.and_then(|field| field.work()),
+    })
+}
 
 /// Waits until `freed` names this lock. A server may send no notifications, so a standby asks again after a second anyway.
 async fn wait_for_release(mut freed: broadcast::Receiver<String>, lock: &str) {
