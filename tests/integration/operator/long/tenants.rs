@@ -1,6 +1,9 @@
 //! One operator serves all namespaces. Whatever happens in one of them, it goes on serving the others, and its log names each refusal once.
 
-use k8s_openapi::api::core::v1::{Namespace as NamespaceObject, ResourceQuota};
+use k8s_openapi::api::{
+    core::v1::{Namespace as NamespaceObject, ResourceQuota},
+    events::v1::Event,
+};
 use kube::api::{DeleteParams, ListParams};
 use leasewarden::crd::WORKING;
 use leasewarden_faultproxy::{Canned, Fault, Match, StatusCode};
@@ -100,7 +103,7 @@ async fn no_namespace_takes_the_operator_from_the_others() {
     shows(&shop, "orders", "a").await;
     huge_leases(&plane, &proxy, &operator).await;
     refusals(&plane, &proxy, &operator).await;
-    flood(&plane, &proxy, &shop).await;
+    flood(&plane, &proxy, &operator, &shop).await;
     is_ready(&operator).await;
     for tenant in [&shop, &gone] {
         warns_once(&operator, tenant.name(), &[]).await;
@@ -237,7 +240,7 @@ async fn refusals(plane: &ControlPlane, proxy: &FaultProxy, operator: &Program) 
 }
 
 /// More objects than the operator reconciles at once, behind a webhook that hangs.
-async fn flood(plane: &ControlPlane, proxy: &FaultProxy, shop: &Namespace) {
+async fn flood(plane: &ControlPlane, proxy: &FaultProxy, operator: &Program, shop: &Namespace) {
     let tenant = Namespace::on(plane, "flood").await;
     let hanging = proxy.rule(Match::put(tenant.name()), Fault::Hold);
     lead_many(&tenant, 130, "a").await;
@@ -252,6 +255,19 @@ async fn flood(plane: &ControlPlane, proxy: &FaultProxy, shop: &Namespace) {
             lead(shop, "orders", &holder, json!({})).await;
             shows(shop, "orders", &holder).await;
             hanging.fired() == before
+        },
+    )
+    .await;
+    // The Event follows the status. The flood's backlog can keep the API server busy for longer than the operator waits for an Event.
+    let holder = format!("b-{}", number.get() - 1);
+    eventually(
+        "the change has its Event while the flood still hangs",
+        async || {
+            let events = shop.api::<Event>().list(&ListParams::default()).await.unwrap();
+            let mut notes = events.into_iter().filter_map(|event| event.note);
+            // If the Event timed out, `warns_once` fails, unless the machine stood still.
+            let has_timed_out = |line: &str| line.contains(shop.name()) && line.contains("is slow");
+            notes.any(|note| note.starts_with(&holder)) || operator.stderr().lines().any(has_timed_out)
         },
     )
     .await;
